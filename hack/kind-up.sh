@@ -34,7 +34,7 @@ cd "$(dirname "$0")/.."
 exec 4>&1 >&2
 name=service-controllers
 program=service-controller-manager
-image=service-controller-manager:0.10.0
+image=service-controller-manager:0.11.0
 node_image=${KIND_NODE_IMAGE:-}
 # Many users of Arm Macs set this to linux/amd64, but kind's nodes do not start under emulation, and the image must match them.
 unset DOCKER_DEFAULT_PLATFORM
@@ -265,13 +265,8 @@ for component in $all shadow; do
             if replaces_service_cidr_controller; then folder=hack/kind-overlay; else folder=manifests; fi
             deploy "$folder" deployment/service-controller-manager
             ;;
-        webhook)
-            deploy manifests/webhook deployment/service-webhook
-            # The webhook's workload before 0.4.0.
-            kube -n kube-system delete statefulset service-webhook --ignore-not-found
-            ;;
         load-balancer) deploy manifests/load-balancer deployment/service-load-balancer daemonset/service-announcer ;;
-        ledger | shadow) deploy "manifests/$component" "deployment/service-$component" ;;
+        ledger | shadow | webhook) deploy "manifests/$component" "deployment/service-$component" ;;
     esac
 done
 # Without a pool, the webhook leaves every allocation to kube-apiserver.

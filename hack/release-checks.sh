@@ -22,7 +22,7 @@ cd "$(dirname "$0")/.."
 # shellcheck source=steps.sh
 source hack/steps.sh
 
-release=f9a7e717
+release=56c45e35
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 checks=(advisories minimum-rust macos arm libraries flags package tests kind kustomize-upgrade helm-upgrade cut-off)
 

@@ -2,17 +2,17 @@
 # Upgrades a real cluster (hack/cluster) from an earlier commit to the working tree and rolls it back, under traffic.
 # Fails if a request fails, if the webhook misses a Service, or if a pool, range, allocation or slice is lost or recreated.
 #
-#   hack/test-upgrade.sh [COMMIT]           with kustomize (default: 1cebba0, the first release)
-#   hack/test-upgrade.sh --helm [COMMIT]    with the chart and all of its components (default: 8bd1481, the first that has them all)
+#   hack/test-upgrade.sh [COMMIT]           with kustomize
+#   hack/test-upgrade.sh --helm [COMMIT]    with the chart and all of its components
 #
+# COMMIT defaults to the last release, and must be that of 0.4.0 or later.
 # SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries, and RESULTS the directory for logs.
 # shellcheck disable=SC1091,SC2154 # The variables come from scenario.sh.
 set -euo pipefail
 installer=kustomize
-commit=1cebba0
+commit=$(sed -n 's/^release=//p' "$(dirname "$0")/release-checks.sh")
 if [[ ${1:-} == --helm ]]; then
     installer=helm
-    commit=8bd1481
     shift
 fi
 [[ ${1:-} != -* ]] || { sed -n '2,/^# SCM/s/^# \?//p' "$0" >&2; exit 2; }
@@ -86,9 +86,6 @@ start_workload() {
     start_client webhook call_webhook
 }
 
-# Before 0.4.0, the webhook was a StatefulSet.
-changes_the_webhooks_kind() { [ -e "$work/old/manifests/webhook/statefulset.yaml" ]; }
-
 # webhooks_run TAG: succeeds if no pod of the webhook has another image.
 webhooks_run() {
     [ "$(kubectl -n kube-system get pods -l app=service-webhook -o json | jq -r '.items[].spec.containers[0].image' | sort -u)" = "service-controller-manager:$1" ]
@@ -100,11 +97,9 @@ with_kustomize() {
     verify installed old
 
     deploy manifests new proxy controllers ledger webhook
-    if changes_the_webhooks_kind; then kubectl -n kube-system delete statefulset service-webhook; fi
     verify upgraded new
 
     deploy "$work/old/manifests" old webhook ledger controllers proxy
-    if changes_the_webhooks_kind; then kubectl -n kube-system delete deployment service-webhook; fi
     verify rolled-back old
 }
 
@@ -129,10 +124,8 @@ with_helm() {
     verify installed old
 
     helm upgrade test $chart -f $files/values.yaml --set image.tag=new
-    if changes_the_webhooks_kind; then helm upgrade test $chart --reuse-values; fi
     verify upgraded new
 
-    if changes_the_webhooks_kind; then helm rollback test 2 --no-hooks; fi
     helm rollback test 1 --no-hooks
     verify rolled-back old
 }

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use service_api::errors::{FieldErrors, aggregate};
 
-use crate::prefix::ServicePrefix;
+use crate::port::PortError;
+use crate::prefix::{Family, ServicePrefix};
 use crate::refusal::PoolRefusal;
 
 /// Why an address cannot be allocated.
@@ -43,22 +44,60 @@ pub enum AddressError {
     Pool(#[from] PoolRefusal),
 }
 
+/// Why a [`Source`](crate::plan::Source) could not choose a value. `E` is [`AddressError`] or [`PortError`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChoiceError<E> {
+    /// The kind of failure.
+    pub cause: E,
+    /// A message that replaces the message of `cause`, if the source knows more, such as which values a pool withholds.
+    pub details: Option<String>,
+}
+
+impl<E> From<E> for ChoiceError<E> {
+    fn from(cause: E) -> Self {
+        Self { cause, details: None }
+    }
+}
+
+impl<E: fmt::Display> fmt::Display for ChoiceError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.details {
+            Some(details) => f.write_str(details),
+            None => self.cause.fmt(f),
+        }
+    }
+}
+
+impl<E: std::error::Error> std::error::Error for ChoiceError<E> {}
+
+/// The kind of value that a plan could not choose, and why.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FailureCause {
+    /// A cluster IP of this family.
+    Address(Family, AddressError),
+    /// A node port or the health check node port.
+    Port(PortError),
+}
+
 /// Why a Service is rejected. Nothing has been allocated.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PlanError {
     /// An HTTP 422 response with these causes, in upstream's order.
     Invalid(FieldErrors),
     /// An HTTP 500 `InternalError` response, for a problem that is not the user's mistake, such as a full range.
-    ///
-    /// The string is the response's only cause. In the response's message, it follows `Internal error occurred: `.
-    Internal(String),
+    Internal {
+        /// The response's only cause. In the response's message, it follows `Internal error occurred: `.
+        message: String,
+        /// The value that could not be chosen.
+        cause: FailureCause,
+    },
 }
 
 impl fmt::Display for PlanError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Invalid(errors) => f.write_str(&aggregate(errors)),
-            Self::Internal(text) => write!(f, "Internal error occurred: {text}"),
+            Self::Internal { message, .. } => write!(f, "Internal error occurred: {message}"),
         }
     }
 }

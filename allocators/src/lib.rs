@@ -107,12 +107,12 @@ mod service_key;
 mod spec;
 mod value;
 
-pub use audit::{AddressRecord, Claim, Finding, Holding, Limits, audit};
-pub use error::{AddressError, PlanError};
+pub use audit::{AddressRecord, Claim, Finding, Limits, audit};
+pub use error::{AddressError, ChoiceError, FailureCause, PlanError};
 pub use families::ClusterFamilies;
 pub use ip::{AddressLedger, RangeState, RangeUsage};
-pub use live::{AllocationTracker, LiveLedger};
-pub use plan::{Allocations, Ledger, Plan, PlanOptions, PortClaim};
+pub use live::AllocationTracker;
+pub use plan::{Allocations, Plan, PlanOptions, PortClaim};
 pub use port::{NodePortRange, PortError, PortLedger, PortRanges, PortSharing, Protocols};
 pub use prefix::{Family, ServicePrefix};
 pub use service_key::ServiceKey;

@@ -4,7 +4,6 @@ use std::io;
 
 /// An error that stopped an announcer before shutdown was requested.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The process lacks the permission to send and receive Ethernet frames.
     #[error("cannot open a packet socket: {0}; run as root with the capability NET_RAW")]

@@ -30,7 +30,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of an announcer.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Settings {
     /// The name of this node's Node object.
     pub node_name: String,
@@ -52,13 +51,6 @@ pub struct Settings {
     pub readiness: Readiness,
     /// Notified when the client's credentials were reloaded.
     pub renewed: Arc<Notify>,
-}
-
-impl Settings {
-    /// Returns the default settings for a node.
-    pub fn new(node_name: impl Into<String>) -> Self {
-        Self { node_name: node_name.into(), ..Self::default() }
-    }
 }
 
 /// Announces addresses until `shutdown` is cancelled, and then keeps announcing them until other announcers have taken them over.

@@ -85,7 +85,7 @@ proxy:
   ruleLayout: shared
   # Set kube-proxy's sysctls, such as the conntrack timeouts, in a privileged init container.
   initSysctls: true
-  # Try the new image and settings in a Job before an upgrade; see docs/upgrade.md. Needs an image of 0.3.0 or later.
+  # Try the new image and settings in a Job before an upgrade; see docs/upgrade.md.
   preflight: true
   # The port of the probes and metrics: on 127.0.0.1, or with monitoring.enabled on all of the node's addresses.
   # probePort: 10266

@@ -1,77 +1,13 @@
-//! The requests that a controller sends to the API server, and their responses and errors.
-//!
-//! This module defines the narrow trait between the controllers and the network, so that tests can substitute a fake server. It does not
-//! decide what to write.
+//! The writes that a controller sends to the API server, and the errors of requests.
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use prost::Message as _;
-use serde::Deserialize;
 
 use crate::leadership::NotLeading;
-use crate::objects::{EndpointsWire, ObjectKind, SliceWire, messages::Identified};
-use crate::protobuf::{ContentType, DecodeError, Envelope, PROTOBUF_REJECTED};
+use crate::objects::{MetaWire, ObjectKind, messages::PartialObjectMetadata};
+use crate::protobuf::{DecodeError, Envelope, decode};
 use crate::text::Text;
-
-/// The kind of object a request is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Resource {
-    /// `EndpointSlice`s.
-    Slices,
-    /// `Endpoints`.
-    Endpoints,
-    /// `ServiceCIDR`s.
-    ServiceCidrs,
-    /// Events of the core group.
-    Events,
-    /// Services.
-    Services,
-    /// `IPAddress`es.
-    Addresses,
-    /// `NodePort`s.
-    NodePorts,
-    /// `NodePortRange`s.
-    NodePortRanges,
-    /// `ServicePool`s.
-    Pools,
-}
-
-impl Resource {
-    /// Returns the plural name that URL paths and RBAC rules use.
-    #[must_use]
-    pub fn plural(self) -> &'static str {
-        match self {
-            Self::Slices => "endpointslices",
-            Self::Endpoints => "endpoints",
-            Self::ServiceCidrs => "servicecidrs",
-            Self::Events => "events",
-            Self::Services => "services",
-            Self::Addresses => "ipaddresses",
-            Self::NodePorts => "nodeports",
-            Self::NodePortRanges => "nodeportranges",
-            Self::Pools => "servicepools",
-        }
-    }
-
-    /// Returns the path of the collection in `namespace`, or the cluster-wide path if `namespace` is `None`.
-    #[must_use]
-    pub fn path(self, namespace: Option<&str>) -> String {
-        let prefix = match self {
-            Self::Slices => "/apis/discovery.k8s.io/v1",
-            Self::Endpoints | Self::Events | Self::Services => "/api/v1",
-            Self::ServiceCidrs | Self::Addresses => "/apis/networking.k8s.io/v1",
-            Self::NodePorts | Self::NodePortRanges | Self::Pools => "/apis/service-control-plane.io/v1alpha1",
-        };
-        let plural = self.plural();
-        match namespace {
-            Some(namespace) => [prefix, "/namespaces/", namespace, "/", plural].concat(),
-            None => format!("{prefix}/{plural}"),
-        }
-    }
-}
 
 /// The operation that a write performs on an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -105,55 +41,20 @@ pub struct Write {
     /// The operation.
     pub verb: Verb,
     /// The kind of the object.
-    pub resource: Resource,
+    pub resource: ObjectKind,
     /// The namespace of the object.
     pub namespace: Option<Text>,
     /// The name of the object, or `None` if the server generates it.
     pub name: Option<Text>,
     /// Whether the write targets the status subresource.
     pub status: bool,
-    /// The body: JSON, or protobuf if [`ApiServer::content_type`] allows it.
+    /// The body: JSON or protobuf.
     pub body: Bytes,
 }
 
-/// The server's response to a write, which describes the stored object.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
-pub struct Reply {
-    /// The metadata of the stored object.
-    pub metadata: ReplyMeta,
-}
-
-/// The object metadata in a response.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ReplyMeta {
-    /// The name.
-    pub name: String,
-    /// The UID.
-    pub uid: String,
-    /// The resource version.
-    pub resource_version: String,
-    /// The generation.
-    pub generation: i64,
-}
-
-impl ReplyMeta {
-    /// Decodes the protobuf response to a write.
-    pub fn from_protobuf(body: &Bytes) -> Result<Self, DecodeError> {
-        let meta = Identified::decode(&*Envelope::open(body)?.raw)?.metadata;
-        Ok(Self {
-            name: meta.name,
-            uid: meta.uid,
-            resource_version: meta.resource_version,
-            generation: meta.generation,
-        })
-    }
-}
-
 /// Decodes the metadata in the protobuf response to a write.
-pub fn metadata_from_protobuf(body: &Bytes) -> Result<crate::objects::MetaWire, DecodeError> {
-    crate::protobuf::decode::<crate::objects::messages::PartialObjectMetadata, _>(&Envelope::open(body)?.raw)
+pub fn metadata_from_protobuf(body: &Bytes) -> Result<MetaWire, DecodeError> {
+    decode::<PartialObjectMetadata, _>(&Envelope::open(body)?.raw)
 }
 
 /// The error message for a write that was not sent because of shadow mode. In shadow mode, the controllers run without changing the
@@ -191,6 +92,12 @@ pub enum RequestError {
         /// The server's message.
         message: String,
     },
+    /// The request could not be encoded, and so was never sent.
+    #[error("the request cannot be encoded: {0}")]
+    Unencodable(String),
+    /// The write was not sent because of shadow mode.
+    #[error("server unavailable: {WITHHELD}")]
+    Withheld,
     /// No response arrived. The write may have been applied.
     #[error("no response: {0}")]
     Unreachable(String),
@@ -202,52 +109,12 @@ pub enum RequestError {
     NotLeading(#[from] NotLeading),
 }
 
-// This enum is part of a released API, so adding a variant would be a breaking change. Some errors therefore reuse an existing variant.
-// The constructors and predicates below create and recognise those errors, so that no other code depends on their representation.
 impl RequestError {
-    /// A request that could not be encoded, and so was never sent. It has no HTTP status code.
-    #[must_use]
-    pub fn unencodable(error: impl fmt::Display) -> Self {
-        Self::Rejected { code: 0, message: error.to_string() }
-    }
-
-    /// Wraps the `error` with which the server rejected a write for being encoded as protobuf. A retry as JSON can succeed.
-    #[must_use]
-    pub fn protobuf_rejected(error: &Self) -> Self {
-        Self::Busy { message: format!("{PROTOBUF_REJECTED}: {error}"), after: None }
-    }
-
-    /// Whether this error was created by [`protobuf_rejected`](Self::protobuf_rejected).
-    pub(crate) fn is_protobuf_rejected(&self) -> bool {
-        matches!(self, Self::Busy { message, .. } if message.starts_with(PROTOBUF_REJECTED))
-    }
-
-    /// Whether this is shadow mode's response to a write.
-    pub(crate) fn is_withheld(&self) -> bool {
-        matches!(self, Self::Busy { message, .. } if message.contains(WITHHELD))
-    }
-
     /// Whether the server's certificate was rejected.
     ///
     /// Only the text of the rustls error is kept, so a test checks that rustls still uses this wording.
     pub(crate) fn is_untrusted(&self) -> bool {
         matches!(self, Self::Unreachable(text) if text.contains("invalid peer certificate"))
-    }
-
-    /// A stable name for metrics and Events.
-    #[must_use]
-    pub fn category(&self) -> &'static str {
-        match self {
-            Self::Conflict(_) => "Conflict",
-            Self::NotFound(_) => "NotFound",
-            Self::Exists(_) => "AlreadyExists",
-            Self::NamespaceTerminating => "NamespaceTerminating",
-            Self::Busy { .. } => "Busy",
-            Self::Rejected { .. } => "Rejected",
-            Self::Unreachable(_) => "Unreachable",
-            Self::Unknown(_) => "Unknown",
-            Self::NotLeading(_) => "NotLeading",
-        }
     }
 
     /// Whether the write may have been applied despite the error.
@@ -265,7 +132,7 @@ pub enum WatchError {
     Expired(String),
     /// The server was restored to an earlier state, so a relist is needed.
     #[error("resource version went back from {from} to {to}")]
-    Back {
+    Restored {
         /// The last resource version that the client saw.
         from: String,
         /// The server's current resource version.
@@ -273,10 +140,10 @@ pub enum WatchError {
     },
     /// The request failed.
     #[error(transparent)]
-    Refused(#[from] RequestError),
+    Request(#[from] RequestError),
     /// The response ended prematurely.
     #[error("connection closed: {0}")]
-    Broken(String),
+    ConnectionClosed(String),
     /// The response is not a valid API server response.
     #[error("invalid response: {0}")]
     Unreadable(String),
@@ -286,30 +153,9 @@ impl WatchError {
     /// Whether the request failed because an optional `kind` is not served (404). For a required kind, the result is always `false`.
     #[must_use]
     pub const fn is_not_served(&self, kind: ObjectKind) -> bool {
-        matches!(self, Self::Refused(RequestError::NotFound(_))) && kind.if_not_served().is_some()
+        matches!(self, Self::Request(RequestError::NotFound(_))) && kind.is_optional()
     }
 }
 
 /// The result of a request.
-pub type Answer<T> = Result<T, RequestError>;
-
-/// The API server operations that a controller uses.
-pub trait ApiServer: Send + Sync + fmt::Debug {
-    /// The preferred encoding of created and updated objects. JSON is always accepted.
-    fn content_type(&self) -> ContentType {
-        ContentType::Json
-    }
-
-    /// Sends a write.
-    fn write<'a>(&'a self, write: &'a Write) -> BoxFuture<'a, Answer<Reply>>;
-
-    /// Lists all slices that are labeled with the name of a Service.
-    fn slices_of<'a>(&'a self, namespace: &'a str, service: &'a str)
-    -> BoxFuture<'a, Answer<Vec<SliceWire>>>;
-
-    /// Reads the slice called `name`, or returns `None` if it does not exist.
-    fn slice<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Answer<Option<SliceWire>>>;
-
-    /// Reads an `Endpoints` object.
-    fn endpoints<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Answer<EndpointsWire>>;
-}
+pub type RequestResult<T> = Result<T, RequestError>;

@@ -40,7 +40,7 @@ impl Backoff {
 
     /// Whether there were so many consecutive failures that waiting alone is unlikely to help.
     #[must_use]
-    pub fn is_stuck(self) -> bool {
+    pub(crate) fn is_stuck(self) -> bool {
         self.failures > 3
     }
 

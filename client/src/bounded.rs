@@ -20,16 +20,9 @@ pub const REQUEST: Duration = Duration::from_secs(50);
 #[error("timed out after {0:?}")]
 struct TimedOut(Duration);
 
-/// Wraps a client so that each response must be complete within [`REQUEST`]. Watches need a
-/// [`Guard`](crate::watch::guard::Guard) instead.
+/// Wraps a client so that each response must be complete within `limit`. Watches need a [`Guard`](crate::watch::guard::Guard) instead.
 #[must_use]
-pub fn bounded(client: &kube::Client) -> kube::Client {
-    bounded_by(client, REQUEST)
-}
-
-/// Like [`bounded`], with another time limit.
-#[must_use]
-pub fn bounded_by(client: &kube::Client, limit: Duration) -> kube::Client {
+pub fn bounded(client: &kube::Client, limit: Duration) -> kube::Client {
     let inner = client.clone();
     let service = service_fn(move |request: Request<Body>| {
         let inner = inner.clone();
@@ -72,7 +65,8 @@ mod tests {
             let response = Response::builder().status(429).header("retry-after", "3");
             std::future::ready(response.body(Body::from(body.as_bytes().to_vec())))
         });
-        let api: Api<Service> = Api::namespaced(bounded(&kube::Client::new(service, "default")), "default");
+        let api: Api<Service> =
+            Api::namespaced(bounded(&kube::Client::new(service, "default"), REQUEST), "default");
         let expected = crate::api::RequestError::Busy {
             message: "Too many requests, please try again later.".into(),
             after: Some(Duration::from_secs(3)),
@@ -89,7 +83,7 @@ mod tests {
             let frames = stream::pending::<Result<Frame<Bytes>, Infallible>>();
             Ok::<_, Infallible>(Response::new(StreamBody::new(frames)))
         });
-        Api::namespaced(bounded(&kube::Client::new(service, "default")), "default")
+        Api::namespaced(bounded(&kube::Client::new(service, "default"), REQUEST), "default")
     }
 
     #[rstest::rstest]

@@ -2,10 +2,7 @@
 //!
 //! The classification depends only on the error, not on the component that failed or on the time of the failure.
 
-use crate::api::RequestError;
-use crate::api::WITHHELD;
-use crate::api::WatchError;
-use crate::protobuf::PROTOBUF_REJECTED;
+use crate::api::{RequestError, WITHHELD, WatchError};
 
 /// The cause of a failure. Failures with the same cause are reported as one problem.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -19,15 +16,15 @@ pub enum Cause {
     /// An RBAC permission is missing. Holds the verb and the resource, such as `create endpointslices.discovery.k8s.io`.
     Denied(String),
     /// The server is overloaded or reports an internal error. Holds its message without the parts that vary between attempts.
-    Unwell(String),
+    ServerError(String),
     /// The connection closed before the response was complete.
-    Broken,
+    ConnectionClosed,
     /// Another client wrote first, or the target of the write no longer exists.
-    Overtaken,
+    Conflict,
     /// The resource version from which a watch resumes has expired.
     Expired,
     /// The server was restored to an earlier state.
-    Back,
+    Restored,
     /// The server does not serve this kind.
     NotServed,
     /// The response is not a valid API server response.
@@ -42,11 +39,11 @@ pub enum Cause {
 
 /// The log messages for a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Words {
+pub struct Messages {
     /// The message that describes the problem and its remedy.
-    pub trouble: &'static str,
+    pub problem: &'static str,
     /// The message that is logged when the problem is resolved.
-    pub over: &'static str,
+    pub resolved: &'static str,
 }
 
 impl Cause {
@@ -55,22 +52,22 @@ impl Cause {
     pub fn of(error: &RequestError) -> Self {
         match error {
             _ if error.is_untrusted() => Self::Untrusted,
-            _ if error.is_withheld() => Self::Withheld,
-            _ if error.is_protobuf_rejected() => Self::Rejected(PROTOBUF_REJECTED.to_owned()),
+            RequestError::Withheld => Self::Withheld,
+            RequestError::Unencodable(message) => Self::Rejected(stable_part(message)),
             RequestError::Unreachable(_) => Self::Unreachable,
             RequestError::Rejected { code: 401, .. } => Self::Unauthorized,
-            RequestError::Rejected { message, .. } => match missing_permission(message) {
+            RequestError::Rejected { message, .. } => match parse_permission(message) {
                 Some(permission) => Self::Denied(permission),
                 None => Self::Rejected(stable_part(message)),
             },
             RequestError::Busy { message, .. } | RequestError::Unknown(message) => {
-                Self::Unwell(stable_part(message))
+                Self::ServerError(stable_part(message))
             }
             RequestError::NotLeading(_) => Self::NotLeading,
             RequestError::Conflict(_)
             | RequestError::NotFound(_)
             | RequestError::Exists(_)
-            | RequestError::NamespaceTerminating => Self::Overtaken,
+            | RequestError::NamespaceTerminating => Self::Conflict,
         }
     }
 
@@ -79,44 +76,43 @@ impl Cause {
     pub fn of_watch(error: &WatchError) -> Self {
         match error {
             WatchError::Expired(_) => Self::Expired,
-            WatchError::Back { .. } => Self::Back,
-            WatchError::Refused(RequestError::NotFound(_)) => Self::NotServed,
-            WatchError::Refused(error) => Self::of(error),
-            WatchError::Broken(_) => Self::Broken,
+            WatchError::Restored { .. } => Self::Restored,
+            WatchError::Request(RequestError::NotFound(_)) => Self::NotServed,
+            WatchError::Request(error) => Self::of(error),
+            WatchError::ConnectionClosed(_) => Self::ConnectionClosed,
             WatchError::Unreadable(_) => Self::Unreadable,
         }
     }
 
     /// Whether the server sent no response at all. Any response resolves such a problem.
     #[must_use]
-    pub fn is_silence(&self) -> bool {
+    pub fn has_no_response(&self) -> bool {
         matches!(self, Self::Unreachable | Self::Untrusted)
     }
 
     /// Whether this cause shows that the server is responding. A broken connection does not count, because the server may have become
     /// unreachable after it sent the first part of the response.
     #[must_use]
-    pub fn is_answer(&self) -> bool {
-        !self.is_silence() && !matches!(self, Self::Broken | Self::NotLeading | Self::Withheld)
+    pub fn is_response(&self) -> bool {
+        !self.has_no_response() && !matches!(self, Self::ConnectionClosed | Self::NotLeading | Self::Withheld)
     }
 
     /// Whether this cause is reported only once, however many objects and watches it affects.
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        self.is_silence()
-            || matches!(self, Self::Unauthorized | Self::Denied(_) | Self::Unwell(_) | Self::NotLeading)
+        self.has_no_response()
+            || matches!(self, Self::Unauthorized | Self::Denied(_) | Self::ServerError(_) | Self::NotLeading)
     }
 
     /// Returns how many consecutive failures with this cause are worth a warning in the log.
     ///
-    /// The number is higher for a broken connection, a rejected encoding or a conflict, because a retry usually resolves these. A write
+    /// The number is higher for a broken connection or a conflict, because a retry usually resolves these. A write
     /// that is withheld in shadow mode is not a failure, so it never causes a warning.
     #[must_use]
-    pub fn worth_telling(&self) -> u64 {
+    pub fn warning_threshold(&self) -> u64 {
         match self {
-            Self::Broken => 2,
-            Self::Rejected(message) if message == PROTOBUF_REJECTED => 2,
-            Self::Overtaken => 8,
+            Self::ConnectionClosed => 2,
+            Self::Conflict => 8,
             Self::Withheld => u64::MAX,
             _ => 1,
         }
@@ -124,20 +120,20 @@ impl Cause {
 
     /// Whether a first failure with this cause is routine, because the controllers recover from it by themselves.
     #[must_use]
-    pub fn is_usual(&self) -> bool {
+    pub fn is_routine(&self) -> bool {
         matches!(self, Self::Expired)
     }
 
     /// Returns the missing RBAC permission, if that is the cause.
     #[must_use]
-    pub fn lacks(&self) -> Option<&str> {
+    pub fn missing_permission(&self) -> Option<&str> {
         if let Self::Denied(permission) = self { Some(permission) } else { None }
     }
 
     /// Returns the log messages for this cause.
     #[must_use]
-    pub fn words(&self) -> Words {
-        let (trouble, over) = match self {
+    pub fn messages(&self) -> Messages {
+        let (problem, resolved) = match self {
             Self::Unreachable => (
                 "the API server cannot be reached; cached state may be stale, retrying",
                 "the API server can be reached again",
@@ -154,19 +150,19 @@ impl Cause {
                 "missing RBAC permission; apply this component's rbac.yaml from manifests/, and bind its roles to the user that the error names",
                 "the RBAC permission was granted",
             ),
-            Self::Unwell(_) => {
+            Self::ServerError(_) => {
                 ("the API server is overloaded or failing; retrying", "the API server has recovered")
             }
-            Self::Broken => (
+            Self::ConnectionClosed => (
                 "the connection to the API server keeps closing; reconnecting",
                 "the connection to the API server is stable again",
             ),
-            Self::Overtaken => (
+            Self::Conflict => (
                 "writes keep conflicting; check whether another controller manages the object",
                 "writes no longer conflict",
             ),
             Self::Expired => ("the watch's resource version has expired; relisting", "the watch has resumed"),
-            Self::Back => {
+            Self::Restored => {
                 ("the API server was restored to an earlier state; relisting", "the watch has resumed")
             }
             Self::NotServed => (
@@ -187,12 +183,12 @@ impl Cause {
             ),
             Self::Withheld => (WITHHELD, WITHHELD),
         };
-        Words { trouble, over }
+        Messages { problem, resolved }
     }
 }
 
 /// Extracts the missing RBAC permission from an authorizer's message (`… cannot list resource "pods" in API group "" …`).
-fn missing_permission(message: &str) -> Option<String> {
+fn parse_permission(message: &str) -> Option<String> {
     let (_, rest) = message.split_once(" cannot ")?;
     let (verb, rest) = rest.split_once(" resource \"")?;
     let (resource, rest) = rest.split_once("\" in API group \"")?;
@@ -239,9 +235,8 @@ mod tests {
     #[case(RequestError::Unreachable("connection refused".into()), Cause::Unreachable)]
     #[case(tls_failure(rustls::CertificateError::Expired), Cause::Untrusted)]
     #[case(tls_failure(rustls::CertificateError::UnknownIssuer), Cause::Untrusted)]
-    #[case(RequestError::protobuf_rejected(&rejected(415, "no")), Cause::Rejected(PROTOBUF_REJECTED.into()))]
-    #[case(RequestError::Conflict("modified".into()), Cause::Overtaken)]
-    #[case(RequestError::Busy { message: WITHHELD.into(), after: None }, Cause::Withheld)]
+    #[case(RequestError::Conflict("modified".into()), Cause::Conflict)]
+    #[case(RequestError::Withheld, Cause::Withheld)]
     fn request_errors_are_classified_by_cause(#[case] error: RequestError, #[case] cause: Cause) {
         assert_eq!(Cause::of(&error), cause);
     }
@@ -284,9 +279,9 @@ mod tests {
 
     #[test]
     fn a_watch_that_gets_404_is_reported_as_not_served() {
-        let missing = WatchError::Refused(RequestError::NotFound("404 page not found".into()));
+        let missing = WatchError::Request(RequestError::NotFound("404 page not found".into()));
         assert_eq!(Cause::of_watch(&missing), Cause::NotServed);
-        assert!(Cause::of_watch(&missing).words().trouble.contains("--controllers"));
+        assert!(Cause::of_watch(&missing).messages().problem.contains("--controllers"));
     }
 
     #[test]
@@ -299,16 +294,16 @@ mod tests {
             Cause::Untrusted,
             Cause::Unauthorized,
             Cause::Denied(String::new()),
-            Cause::Unwell(String::new()),
-            Cause::Broken,
-            Cause::Overtaken,
+            Cause::ServerError(String::new()),
+            Cause::ConnectionClosed,
+            Cause::Conflict,
             Cause::Expired,
-            Cause::Back,
+            Cause::Restored,
             Cause::NotServed,
             Cause::Unreadable,
             Cause::Rejected(String::new()),
         ] {
-            let (problem, _) = cause.words().trouble.split_once(';').unwrap();
+            let (problem, _) = cause.messages().problem.split_once(';').unwrap();
             assert!(page.contains(&format!("| {problem} |")), "docs/troubleshooting.md lacks: {problem}");
         }
     }

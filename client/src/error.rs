@@ -18,17 +18,6 @@ pub enum Error {
     Task(#[from] tokio::task::JoinError),
 }
 
-impl Error {
-    /// A stable name for metrics and Events.
-    #[must_use]
-    pub fn category(&self) -> &'static str {
-        match self {
-            Self::LeaseLost { .. } => "LeaseLost",
-            Self::Task(_) => "Task",
-        }
-    }
-}
-
 /// The length in bytes at which a message is truncated. The message of an Event is limited to 1024 characters.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
@@ -56,7 +45,7 @@ pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
 /// Converts text from an external source for use in a log line or an Event: it becomes a single line, and is truncated to about the length
 /// limit of an Event. A proxy's error page can be megabytes long.
 #[must_use]
-pub fn in_a_line(message: &str) -> String {
+pub fn single_line(message: &str) -> String {
     let whitespace_to_space = |c: char| if c.is_whitespace() || c.is_control() { ' ' } else { c };
     let mut line = String::new();
     for c in message.chars().map(whitespace_to_space) {
@@ -77,10 +66,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn in_a_line_joins_lines_and_truncates() {
-        assert_eq!(in_a_line(" bad \u{1b}[31m\r\n WARN forged\n"), "bad [31m WARN forged");
-        assert_eq!(in_a_line("exceeded quota: q"), "exceeded quota: q");
-        let page = in_a_line(&"<p>é</p>\n".repeat(1 << 20));
+    fn single_line_joins_lines_and_truncates() {
+        assert_eq!(single_line(" bad \u{1b}[31m\r\n WARN forged\n"), "bad [31m WARN forged");
+        assert_eq!(single_line("exceeded quota: q"), "exceeded quota: q");
+        let page = single_line(&"<p>é</p>\n".repeat(1 << 20));
         assert!(page.len() < 1100 && page.ends_with('…'), "{} bytes", page.len());
     }
 

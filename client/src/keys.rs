@@ -34,8 +34,6 @@ pub const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 pub const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 /// Annotation of a Service: whether `--keep-endpoints-during-node-disruption` applies to it.
 pub const KEEP_ENDPOINTS: &str = "service-control-plane.io/keep-endpoints";
-/// Label of a Deployment's pod: the revision that it belongs to.
-pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 /// Label of a node: its zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 /// Labels that exclude a node from the calculation of topology hints.

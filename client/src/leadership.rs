@@ -7,11 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, Request};
-use kube::client::Body;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use tower::{BoxError, service_fn};
 
 /// This process is not the leader. Another process may be, so nothing is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,12 +87,6 @@ impl Leadership {
         Self(Some(Arc::default()))
     }
 
-    /// Returns a clone of this state if leader election is enabled, and a new follower state otherwise.
-    #[must_use]
-    pub fn of_an_election(&self) -> Self {
-        if self.0.is_some() { self.clone() } else { Self::follower() }
-    }
-
     /// Whether a write may be sent now.
     ///
     /// # Errors
@@ -104,50 +95,10 @@ impl Leadership {
         if self.left().is_some_and(|remaining| remaining.is_zero()) { Err(NotLeading) } else { Ok(()) }
     }
 
-    /// Wraps a client so that it sends writes only while this process is the leader, and abandons writes in flight when the term ends. Such
-    /// writes fail with [`NotLeading`].
-    #[must_use]
-    pub fn fence(&self, client: &kube::Client) -> kube::Client {
-        if self.0.is_none() {
-            return client.clone();
-        }
-        let (leadership, inner) = (self.clone(), client.clone());
-        let service = service_fn(move |request: Request<Body>| {
-            let (leadership, inner) = (leadership.clone(), inner.clone());
-            async move {
-                if request.method() != Method::GET {
-                    leadership.check()?;
-                }
-                let is_read = request.method() == Method::GET;
-                let lost = async {
-                    if is_read {
-                        std::future::pending::<()>().await;
-                    }
-                    leadership.lost().await;
-                };
-                tokio::select! {
-                    biased;
-                    () = lost => Err(NotLeading.into()),
-                    response = inner.send(request) => response.map_err(BoxError::from),
-                }
-            }
-        });
-        kube::Client::new(service, client.default_namespace())
-    }
-
     /// Returns the remaining time of the term, or `None` without leader election.
-    pub fn left(&self) -> Option<Duration> {
+    pub(crate) fn left(&self) -> Option<Duration> {
         let term = *self.0.as_ref()?.term.borrow();
         Some(term.map_or(Duration::ZERO, Term::remaining))
-    }
-
-    /// Waits until this process leads.
-    pub async fn gained(&self) {
-        if let Some(election) = &self.0 {
-            let mut terms = election.term.subscribe();
-            // `wait_for` cannot fail, because `self` keeps the sender alive.
-            let _ = terms.wait_for(|term| term.is_some_and(|term| !term.remaining().is_zero())).await;
-        }
     }
 
     /// Waits until this process is no longer the leader, because the Lease was lost or released, or its term expired.
@@ -197,13 +148,12 @@ mod tests {
         let sent = Moment::now();
         tokio::time::advance(Duration::from_secs(4)).await;
         leadership.begin(sent, TERM);
-        leadership.gained().now_or_never().expect("the process must be the leader");
+        assert_eq!(leadership.check(), Ok(()));
         tokio::time::advance(Duration::from_millis(5900)).await;
         assert_eq!(leadership.check(), Ok(()));
         tokio::time::advance(Duration::from_millis(100)).await;
         assert_eq!(leadership.check(), Err(NotLeading), "the term expires without a notification");
         leadership.lost().now_or_never().expect("the term must have ended");
-        assert!(leadership.gained().now_or_never().is_none());
     }
 
     #[tokio::test(start_paused = true)]
@@ -227,24 +177,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_fenced_client_always_reads_but_writes_only_as_the_leader() {
-        let server = service_fn(|_: Request<Body>| async {
-            Ok::<_, std::convert::Infallible>(http::Response::new(Body::empty()))
-        });
-        let leadership = Leadership::follower();
-        let client = leadership.fence(&kube::Client::new(server, "default"));
-        let send = |method| client.send(Request::builder().method(method).body(Body::empty()).unwrap());
-        assert!(send(Method::GET).await.is_ok());
-        let rejection = send(Method::PATCH).await.unwrap_err();
-        assert_eq!(crate::status::request_error_of(&rejection), NotLeading.into());
-        leadership.begin(Moment::now(), TERM);
-        assert!(send(Method::PATCH).await.is_ok());
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn a_process_without_leader_election_is_always_the_leader() {
         let leadership = Leadership::without_election();
-        leadership.gained().await;
         leadership.end();
         tokio::time::advance(Duration::from_hours(1000)).await;
         assert_eq!(leadership.check(), Ok(()));

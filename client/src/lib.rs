@@ -34,7 +34,7 @@
 //! });
 //! let client = kube::Client::new(server, "default");
 //!
-//! let guard = Guard::new(ObjectKind::Services, Arc::new(()), None);
+//! let guard = Guard::new(ObjectKind::Services, Arc::new(()));
 //! let mut services = events::<Lenient<ServiceWire>>(client, guard, Selectors::default());
 //! let mut names = Vec::new();
 //! while let Some(event) = services.next().await {
@@ -56,7 +56,6 @@ pub mod api;
 pub mod backoff;
 pub mod bounded;
 pub mod cause;
-mod compat;
 pub mod connect;
 pub mod error;
 pub mod keys;
@@ -69,5 +68,3 @@ pub mod source;
 pub mod status;
 pub mod text;
 pub mod watch;
-
-pub use compat::{bursts, deadline};

@@ -7,7 +7,7 @@ use kube::{Client, client::Body};
 use tokio::time::{Instant, sleep};
 use tower::service_fn;
 
-use crate::{bounded::bounded_by, status::retry_after};
+use crate::{bounded::bounded, status::retry_after};
 
 /// Time limit of one attempt, including the response body. kube-apiserver has the same limit.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -26,7 +26,7 @@ const FIRST_DELAY: Duration = Duration::from_millis(200);
 /// the logs of pods, and requests with other methods pass through unchanged.
 #[must_use]
 pub fn retrying(client: &Client) -> Client {
-    let (unbounded, bounded) = (client.clone(), bounded_by(client, ATTEMPT_TIMEOUT));
+    let (unbounded, bounded) = (client.clone(), bounded(client, ATTEMPT_TIMEOUT));
     let service = service_fn(move |request: Request<Body>| {
         let (unbounded, bounded) = (unbounded.clone(), bounded.clone());
         async move {

@@ -7,8 +7,8 @@ use http::{HeaderMap, Response, StatusCode, header};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1;
 use serde::Deserialize;
 
-use crate::api::RequestError;
-use crate::error::{in_a_line, with_causes};
+use crate::api::{RequestError, WITHHELD};
+use crate::error::{single_line, with_causes};
 use crate::leadership::NotLeading;
 use crate::objects::messages;
 use crate::protobuf::{DecodeError, Envelope, decode};
@@ -100,7 +100,7 @@ pub fn request_error(code: StatusCode, after: Option<Duration>, body: &[u8]) -> 
         ..Status::default()
     });
     let details = status.details.unwrap_or_default();
-    let message = in_a_line(&status.message);
+    let message = single_line(&status.message);
     let after = after.or(details.retry_after_seconds.map(Duration::from_secs));
     let after = after.map(|after| after.min(MAX_RETRY_AFTER));
     match code {
@@ -110,6 +110,7 @@ pub fn request_error(code: StatusCode, after: Option<Duration>, body: &[u8]) -> 
         StatusCode::FORBIDDEN if details.causes.iter().any(|c| c.reason == "NamespaceTerminating") => {
             RequestError::NamespaceTerminating
         }
+        StatusCode::TOO_MANY_REQUESTS if message == WITHHELD => RequestError::Withheld,
         StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
             RequestError::Busy { message, after }
         }

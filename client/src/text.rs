@@ -40,7 +40,8 @@ impl Interner {
 
     /// The shared copy of a set of labels, given as pairs sorted by key.
     pub fn labels(&mut self, pairs: &[(String, String)]) -> Labels {
-        if let Some(existing) = self.labels.find(PAIRS_HASHER.hash_one(pairs), |stored| stored.are(pairs)) {
+        if let Some(existing) = self.labels.find(PAIRS_HASHER.hash_one(pairs), |stored| stored.equals(pairs))
+        {
             return existing.clone();
         }
         let created = Labels::new(pairs.iter().map(|(k, v)| (self.text(k), self.text(v))).collect());
@@ -48,7 +49,7 @@ impl Interner {
     }
 
     /// The shared copy of `labels`.
-    pub fn share(&mut self, labels: Labels) -> Labels {
+    pub(crate) fn share(&mut self, labels: Labels) -> Labels {
         self.prune();
         let entry = self.labels.entry(labels.hash, |stored| *stored == labels, |stored| stored.hash);
         entry.or_insert(labels).get().clone()
@@ -67,14 +68,8 @@ impl Interner {
 
     /// How many distinct strings are held.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub fn string_count(&self) -> usize {
         self.texts.len()
-    }
-
-    /// Whether no string is held.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.texts.is_empty()
     }
 }
 
@@ -133,7 +128,7 @@ impl Labels {
     }
 
     /// The pairs whose value is not empty, sorted by key.
-    pub fn valued(&self) -> impl Iterator<Item = &(Text, Text)> {
+    pub fn with_values(&self) -> impl Iterator<Item = &(Text, Text)> {
         self.iter().filter(|(_, value)| !value.is_empty())
     }
 
@@ -145,7 +140,7 @@ impl Labels {
 
     /// Whether these labels equal `pairs`, which must be sorted by key.
     #[must_use]
-    pub fn are(&self, pairs: &[(String, String)]) -> bool {
+    pub fn equals(&self, pairs: &[(String, String)]) -> bool {
         self.pairs.len() == pairs.len()
             && self.iter().zip(pairs).all(|((k, v), (key, value))| **k == **key && **v == **value)
     }
@@ -401,7 +396,7 @@ mod tests {
         for i in 0..5000 {
             drop(interner.text(&format!("gone-{i}")));
         }
-        assert!(interner.len() < 3000, "{} strings held", interner.len());
+        assert!(interner.string_count() < 3000, "{} strings held", interner.string_count());
         assert!(Arc::ptr_eq(&kept, &interner.text("kept")));
     }
 

@@ -18,7 +18,7 @@ use kube::{
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use crate::controller::Controller;
+use service_controllers_runtime::controller::Controller;
 
 const UPSTREAM: &str = "kube-controller-manager";
 /// The controllers that replace an upstream controller, each with the alias that upstream's `--controllers` flag also accepts.

@@ -10,7 +10,6 @@ use crate::timeline::{LogLine, Millis};
 
 /// A log line that its process has kept in memory.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CapturedLine {
     /// The lines of a process are numbered from 1.
     #[serde(rename = "n")]

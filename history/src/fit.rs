@@ -5,7 +5,6 @@ use crate::timeline::{Class, OutageList, OutageRow};
 
 /// What did not fit into a list.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Omitted {
     /// The number of rows.
     pub rows: usize,

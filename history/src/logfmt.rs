@@ -34,7 +34,7 @@ pub fn quoted(out: &mut impl fmt::Write, value: &str) -> fmt::Result {
 /// Parses the value at the start of `text`, and returns it with the remaining text. Returns `None` if a quote is not closed or an escape is
 /// invalid.
 #[must_use]
-pub fn unquoted(text: &str) -> Option<(String, &str)> {
+pub(crate) fn unquoted(text: &str) -> Option<(String, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
         let end = text.find(' ').unwrap_or(text.len());
         return Some((text[..end].to_owned(), &text[end..]));

@@ -1,14 +1,15 @@
 //! Connecting to the API server. The implementation is in [`service_client::connect`].
 
 use kube::config::InClusterError;
-pub use service_client::connect::{ClusterError, FileError, ProxyError, TokenFileError};
-pub(crate) use service_client::connect::{Place, Watched, connect_as_kubectl, connect_with};
+pub(crate) use service_client::connect::{
+    ClientHooks, ClusterError, ClusterLocation, connect, connect_as_kubectl,
+};
 pub(crate) use service_client::protobuf::ContentType;
 
-use crate::args::PlaceArgs;
+use crate::args::ClusterArgs;
 
-impl From<&PlaceArgs> for Place {
-    fn from(args: &PlaceArgs) -> Self {
+impl From<&ClusterArgs> for ClusterLocation {
+    fn from(args: &ClusterArgs) -> Self {
         Self { file: args.kubeconfig.clone(), context: args.context.clone(), server: None }
     }
 }

@@ -8,17 +8,17 @@
 #![cfg_attr(doc, doc(hidden))]
 
 pub mod args;
-pub mod cluster;
-pub mod cmd;
+mod cluster;
+mod cmd;
 mod generated;
 mod objects;
 mod open_files;
 mod output;
-mod page;
 mod paint;
 mod plugin;
 mod progress;
-pub mod shutdown;
+mod shutdown;
+mod web_ui;
 mod wrap;
 
 use std::{
@@ -28,15 +28,11 @@ use std::{
     time::Duration,
 };
 
-use clap::FromArgMatches as _;
 #[cfg(target_os = "linux")]
 use service_lab_network::{agnhost, init, nslookup, wget};
 
-use plugin::CalledAs;
-use service_controllers::shadow;
-pub use service_history::logs;
-use service_telemetry::process_metrics;
-pub use service_telemetry::{admin, levels, logfmt, otlp, trace};
+use args::{Command, LogFormat};
+use plugin::InvokedAs;
 
 /// The conventional exit status for a usage error.
 const BAD_USAGE: u8 = 2;
@@ -45,22 +41,9 @@ const FAILED: u8 = 1;
 /// How long the process waits at exit for blocked threads, such as one that waits for a credential plugin.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs the command in the process's arguments.
-pub fn main() -> ExitCode {
-    main_with(std::env::args_os())
-}
-
-/// Like [`main`], but `--version` also prints `commit`. An empty `commit` is ignored.
-pub fn main_built_from(commit: Option<&str>) -> ExitCode {
-    dispatch(std::env::args_os().collect(), commit)
-}
-
-/// Runs the command in these arguments. The first argument is the program's name.
-pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    dispatch(arguments.into_iter().collect(), None)
-}
-
-fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
+/// Runs the command in the process's arguments. `--version` also prints `commit`, unless it is empty.
+pub fn main(commit: Option<&str>) -> ExitCode {
+    let arguments: Vec<OsString> = std::env::args_os().collect();
     #[cfg(target_os = "linux")]
     match arguments.first().and_then(|program| std::path::Path::new(program).file_name()?.to_str()) {
         Some(agnhost::NAME) => return run_pod_tool(agnhost::run, &arguments[1..]),
@@ -70,34 +53,21 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
         _ => {}
     }
     open_files::raise_limit();
-    let called_as = CalledAs::of(arguments.first().map(OsString::as_os_str));
-    if called_as == CalledAs::Completion {
+    let invoked_as = InvokedAs::of(arguments.first().map(OsString::as_os_str));
+    if invoked_as == InvokedAs::Completion {
         let words = arguments.into_iter().skip(1).collect();
         // A closed pipe is not an error.
         let _ = io::stdout().lock().write_all(plugin::complete(words).as_bytes());
         return ExitCode::SUCCESS;
     }
-    let mut command = args::help::arrange(called_as.command(), &arguments);
+    let mut command = args::help::arrange(invoked_as.command(), &arguments);
     if let Some(commit) = commit.map(str::trim).filter(|commit| !commit.is_empty()) {
         // The commit comes first, because scripts expect the version to be the last word.
         command = command.long_version(&*format!("(commit {commit}) {}", env!("CARGO_PKG_VERSION")).leak());
     }
-    let parsed = command.try_get_matches_from_mut(&arguments);
-    let parsed = parsed.and_then(|matches| {
-        Ok((args::Action::from_arg_matches(&matches)?, args::AddedFlags::read(&matches)?))
-    });
+    let parsed = command.try_get_matches_from_mut(&arguments).and_then(|matches| Command::read(&matches));
     match parsed.map_err(|error| error.format(&mut command)) {
-        Ok((args::Action::Library(command), flags)) => run(args::Cli { command: *command }, flags),
-        Ok((args::Action::Announce(args), flags)) => run_and_report(
-            async { Box::pin(cmd::announce::run(*args, &flags.levels)).await.map(|()| true) },
-            |error| log_fatal(error, FAILED),
-        ),
-        Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), BAD_USAGE),
-        Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), BAD_USAGE),
-        Ok((args::Action::Verify(args), _)) => run_to_completion(cmd::verify::run(&args), BAD_USAGE),
-        Ok((args::Action::InstallCrds(args), _)) => {
-            run_to_completion(async { cmd::install_crds::run(&args).await.map(|()| true) }, FAILED)
-        }
+        Ok(command) => run(command),
         Err(error) if !error.use_stderr() => {
             // This prints the help or the version. A closed pipe is not an error.
             let _ = error.print();
@@ -128,69 +98,56 @@ fn run_pod_tool(run: fn(&[String]) -> Result<String, String>, words: &[OsString]
     }
 }
 
-/// Runs a command. The exit status is 0 if the command returns `true`, 1 if it returns `false`, and `on_error` if it returns an error.
-fn run_to_completion<E: std::fmt::Display>(
-    command: impl Future<Output = Result<bool, E>>,
-    on_error: u8,
-) -> ExitCode {
-    run_and_report(command, |error| print_error(error, on_error))
-}
-
-/// Like [`run_to_completion`], but passes an error's message to `report`.
-fn run_and_report<E: std::fmt::Display>(
-    command: impl Future<Output = Result<bool, E>>,
-    report: impl FnOnce(&str) -> ExitCode,
-) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+/// Runs a command, and reports its error.
+fn run(command: Command) -> ExitCode {
+    let is_diff = matches!(command, Command::Diff(_));
+    // As with diff(1), these commands exit with status 1 if they find something, and with status 2 on an error.
+    let is_check = is_diff || matches!(command, Command::Check(_) | Command::Probe(_) | Command::Verify(_));
+    let error_status = if is_check { BAD_USAGE } else { FAILED };
+    let logs_errors = logs_errors(&command);
+    let runtime = match runtime(&command) {
         Ok(runtime) => runtime,
-        Err(error) => return report(&format!("cannot start threads: {error}")),
+        Err(error) => return print_error(&format!("cannot start threads: {error}"), error_status),
     };
-    let result = runtime.block_on(command);
+    let outcome = runtime.block_on(Box::pin(cmd::run(command)));
     runtime.shutdown_timeout(EXIT_TIMEOUT);
-    result.map_or_else(|error| report(&error.to_string()), |passed| ExitCode::from(u8::from(!passed)))
-}
-
-fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
-    let runtime = match runtime(&cli.command) {
-        Ok(runtime) => runtime,
-        Err(error) => return print_error(&format!("cannot start threads: {error}"), FAILED),
+    let error = match outcome {
+        Ok(passed) => return ExitCode::from(u8::from(!passed)),
+        Err(error) => error,
     };
-    let is_diff = matches!(cli.command, args::Command::Diff(_));
-    let has_structured_log =
-        cli.command.logging().is_some_and(|logging| logging.log_format != args::LogFormat::Text);
-    let outcome = runtime.block_on(cmd::run_with(cli.command, flags));
-    runtime.shutdown_timeout(EXIT_TIMEOUT);
-    // As with diff(1), status 1 means that there are differences, and status 2 means an error.
-    let failure_status = match &outcome {
-        Err(cmd::CommandError::Differences(_)) => FAILED,
-        _ if is_diff => BAD_USAGE,
-        _ => FAILED,
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) if has_structured_log || (!is_diff && error.stops_a_component()) => {
-            log_fatal(&error.to_string(), failure_status)
-        }
-        Err(error) => print_error(&error.to_string(), failure_status),
+    let status = if matches!(error, cmd::CommandError::Differences(_)) { FAILED } else { error_status };
+    if logs_errors || (!is_diff && error.stops_a_component()) {
+        log_fatal(&error.to_string(), status)
+    } else {
+        print_error(&error.to_string(), status)
     }
+}
+
+/// Whether the command logs every fatal error instead of printing it, as a structured log requires.
+fn logs_errors(command: &Command) -> bool {
+    let logging = match command {
+        Command::Announce(_) => return true,
+        Command::Lab(args) => &args.logging,
+        Command::Run(args) => &args.logging,
+        Command::Diff(args) => &args.logging,
+        Command::Explain(args) => &args.logging,
+        Command::Simulate(args) => &args.logging,
+        Command::Proxy(args) => &args.logging,
+        Command::Ranges(args) => &args.logging,
+        Command::Webhook(args) => &args.logging,
+        _ => return false,
+    };
+    logging.log_format != LogFormat::Text
 }
 
 /// Builds the runtime for a command. The lab and the webhook serve many clients concurrently, so they use several threads.
 ///
 /// The other commands use a single thread. The controllers mostly wait for one server and share one index. On a single thread, each
 /// event costs them a third less, because no other thread has to be woken.
-fn runtime(command: &args::Command) -> std::io::Result<tokio::runtime::Runtime> {
+fn runtime(command: &Command) -> io::Result<tokio::runtime::Runtime> {
     match command {
-        args::Command::Lab(_) | args::Command::Webhook(_) => tokio::runtime::Runtime::new(),
-        args::Command::Run(_)
-        | args::Command::Diff(_)
-        | args::Command::Explain(_)
-        | args::Command::Simulate(_)
-        | args::Command::Ranges(_)
-        | args::Command::Proxy(_)
-        | args::Command::Completion(_)
-        | args::Command::Man(_)
-        | args::Command::Logs(_) => tokio::runtime::Builder::new_current_thread().enable_all().build(),
+        Command::Lab(_) | Command::Webhook(_) => tokio::runtime::Runtime::new(),
+        _ => tokio::runtime::Builder::new_current_thread().enable_all().build(),
     }
 }
 

@@ -7,5 +7,5 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // Builds without a Git checkout, such as the build of the container image, set SCM_COMMIT.
-    service_controller_manager::main_built_from(option_env!("SCM_COMMIT").or(service_commit::checked_out!()))
+    service_controller_manager::main(option_env!("SCM_COMMIT").or(service_commit::checked_out!()))
 }

@@ -6,20 +6,20 @@ use std::io::{self, Write as _};
 
 use serde::Serialize;
 
-use crate::args::ExplainFormat;
+use crate::args::OutputFormat;
 
 /// Formats a result in the requested output format. `text` produces the text format.
 pub(crate) fn format_output<T: Serialize>(
-    format: ExplainFormat,
+    format: OutputFormat,
     result: &T,
     text: impl FnOnce() -> String,
 ) -> String {
     match format {
-        ExplainFormat::Text => text(),
-        ExplainFormat::Json => {
+        OutputFormat::Text => text(),
+        OutputFormat::Json => {
             serde_json::to_string_pretty(result).map(|text| text + "\n").unwrap_or_default()
         }
-        ExplainFormat::Yaml => {
+        OutputFormat::Yaml => {
             let value = serde_json::to_value(result).unwrap_or_default();
             serde_saphyr::to_string(&value).unwrap_or_default()
         }

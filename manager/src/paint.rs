@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
 use service_client::source::printable;
-use service_controllers::explain::report::Severity;
+use service_controllers_diagnostics::explain::report::Severity;
 
 use crate::args::ColorMode;
 use crate::wrap::{terminal_width, wrap};

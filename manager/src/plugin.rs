@@ -11,7 +11,7 @@ use std::{
 
 use clap::{Command, CommandFactory as _};
 
-use crate::args::Program;
+use crate::args::Cli;
 
 /// The command by which users invoke the plugin.
 pub(crate) const NAME: &str = "kubectl svcplane";
@@ -22,7 +22,7 @@ const NO_SPACE: u8 = 2;
 
 /// The name by which the binary was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CalledAs {
+pub(crate) enum InvokedAs {
     /// Its own name, or any unrecognized one.
     Itself,
     /// The name of the kubectl plugin.
@@ -31,7 +31,7 @@ pub(crate) enum CalledAs {
     Completion,
 }
 
-impl CalledAs {
+impl InvokedAs {
     /// Detects the name from the process's first argument.
     #[must_use]
     pub(crate) fn of(program: Option<&OsStr>) -> Self {
@@ -46,8 +46,8 @@ impl CalledAs {
     #[must_use]
     pub(crate) fn command(self) -> Command {
         match self {
-            Self::Itself => Program::command(),
-            Self::Plugin | Self::Completion => Program::command().bin_name(NAME),
+            Self::Itself => Cli::command(),
+            Self::Plugin | Self::Completion => Cli::command().bin_name(NAME),
         }
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn complete(words: Vec<OsString>) -> String {
     let last = words.len() - 1;
     let working_dir = std::env::current_dir().ok();
     let found =
-        clap_complete::engine::complete(&mut Program::command(), words, last.max(1), working_dir.as_deref());
+        clap_complete::engine::complete(&mut Cli::command(), words, last.max(1), working_dir.as_deref());
     let mut out = String::new();
     let mut directive = NO_FILES;
     for candidate in found.unwrap_or_default().iter().filter(|candidate| !candidate.is_hide_set()) {
@@ -88,11 +88,11 @@ mod tests {
 
     #[test]
     fn the_program_name_selects_the_mode() {
-        let of = |name: &str| CalledAs::of(Some(OsStr::new(name)));
-        assert_eq!(of("/usr/local/bin/service-controller-manager"), CalledAs::Itself);
-        assert_eq!(of("/home/a/.krew/bin/kubectl-svcplane"), CalledAs::Plugin);
-        assert_eq!(of("kubectl_complete-svcplane"), CalledAs::Completion);
-        assert_eq!(CalledAs::of(None), CalledAs::Itself);
+        let of = |name: &str| InvokedAs::of(Some(OsStr::new(name)));
+        assert_eq!(of("/usr/local/bin/service-controller-manager"), InvokedAs::Itself);
+        assert_eq!(of("/home/a/.krew/bin/kubectl-svcplane"), InvokedAs::Plugin);
+        assert_eq!(of("kubectl_complete-svcplane"), InvokedAs::Completion);
+        assert_eq!(InvokedAs::of(None), InvokedAs::Itself);
     }
 
     #[test]

@@ -14,4 +14,4 @@ configurations:
 images:
   - name: service-controller-manager
     newName: service-controller-manager
-    newTag: 0.10.0
+    newTag: 0.11.0

@@ -39,7 +39,7 @@ const RTA_SRC: u16 = 2;
 const RTN_LOCAL: u8 = 2;
 
 /// All addresses of the network namespace of the calling thread.
-pub fn of_interfaces() -> Result<Vec<IpAddr>, SocketError> {
+pub(crate) fn of_interfaces() -> Result<Vec<IpAddr>, SocketError> {
     let distinct: BTreeSet<IpAddr> = by_interface()?.into_iter().map(|(_, ip)| ip).collect();
     Ok(distinct.into_iter().collect())
 }
@@ -92,7 +92,7 @@ pub(crate) fn interface_index(name: &str) -> Result<Option<u32>, SocketError> {
         index = link.get(IFINFOMSG_INDEX).and_then(|bytes| bytes.try_into().ok()).map(u32::from_ne_bytes);
     });
     match result {
-        Err(SocketError::Refused { source, .. }) if Errno::from_io_error(&source) == Some(Errno::NODEV) => {
+        Err(SocketError::Rejected { source, .. }) if Errno::from_io_error(&source) == Some(Errno::NODEV) => {
             Ok(None)
         }
         result => result.map(|()| index),
@@ -112,7 +112,7 @@ pub(crate) fn delete_addresses(index: u32, ips: &BTreeSet<IpAddr>) -> Result<(),
         request.extend(index.to_ne_bytes());
         push(&mut request, IFA_LOCAL, &address_bytes(ip));
         match socket.request(&message(DELETE_ADDRESS, ACKNOWLEDGED, &request), |_, _| {}) {
-            Err(SocketError::Refused { source, .. })
+            Err(SocketError::Rejected { source, .. })
                 if source.kind() == std::io::ErrorKind::AddrNotAvailable => {}
             result => result?,
         }

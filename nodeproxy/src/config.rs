@@ -2,15 +2,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::IpNet;
 use service_api::address::Family;
 
-pub use crate::mode::Mode;
 use crate::track::NodeInfo;
 
 /// The back end that programs the kernel.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Backend {
     /// nftables, over netlink.
     #[default]
@@ -27,6 +25,20 @@ impl Backend {
             Self::Iptables => "iptables",
         }
     }
+}
+
+/// The mode of kube-proxy whose behaviour the rules reproduce. Traffic that works in a mode of kube-proxy must also work
+/// in the same mode of this proxy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs and the unallocated addresses of the ServiceCIDRs.
+    #[default]
+    Nftables,
+    /// Blocks only ports that belong to a Service.
+    Iptables,
+    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs. A `Local` traffic policy applies to all clients,
+    /// but if the Service has no endpoint on this node, its traffic goes to the endpoints of other nodes.
+    Ipvs,
 }
 
 /// How the proxy recognizes traffic from this node's pods.
@@ -69,6 +81,8 @@ pub struct RuleSettings {
     pub local_traffic: LocalTraffic,
     /// The addresses that accept node port traffic.
     pub node_port_addresses: NodePortAddresses,
+    /// Whether 127.0.0.1 accepts it too. The rules then protect that address from other hosts.
+    pub localhost_node_ports: bool,
 }
 
 impl Default for RuleSettings {
@@ -78,33 +92,9 @@ impl Default for RuleSettings {
             mark: 1 << 14,
             local_traffic: LocalTraffic::default(),
             node_port_addresses: NodePortAddresses::default(),
+            localhost_node_ports: false,
         }
     }
-}
-
-impl RuleSettings {
-    /// Adds a loopback range to the node port addresses, or removes it, without affecting other addresses. If such a range is listed, the
-    /// planner serves node ports on 127.0.0.1 and adds the rule that protects that address from other hosts.
-    pub(crate) fn set_localhost_node_ports(&mut self, enabled: bool) {
-        let mut nets = match &self.node_port_addresses {
-            NodePortAddresses::Primary => return,
-            NodePortAddresses::All => Vec::new(),
-            NodePortAddresses::In(nets) => nets.clone(),
-        };
-        // A list without an IPv4 range selects every IPv4 address, so adding or removing the loopback range could change which other
-        // addresses are selected. To prevent this, an explicit IPv4 range is always added:
-        // - 0.0.0.0/32 (no address) if the list had an IPv4 range;
-        // - 0.0.0.0/0 (every address) otherwise.
-        let prefix = if nets.iter().any(|net| net.addr().is_ipv4()) { 32 } else { 0 };
-        nets.retain(|net| !is_localhost(net));
-        nets.push(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, prefix).into());
-        nets.extend(enabled.then(|| IpNet::V4(Ipv4Addr::LOCALHOST.into())));
-        self.node_port_addresses = NodePortAddresses::In(nets);
-    }
-}
-
-fn is_localhost(net: &IpNet) -> bool {
-    net.addr().is_ipv4() && net.addr().is_loopback()
 }
 
 /// The node as the planner sees it.
@@ -118,7 +108,7 @@ pub struct NodeView {
 
 impl NodeView {
     /// Returns the addresses of a family that accept node port traffic. `None` means that all local addresses accept it.
-    pub fn node_port_ips(&self, settings: &RuleSettings, family: Family) -> Option<Vec<IpAddr>> {
+    pub(crate) fn node_port_ips(&self, settings: &RuleSettings, family: Family) -> Option<Vec<IpAddr>> {
         match &settings.node_port_addresses {
             NodePortAddresses::All => None,
             // A Node that is still registering has no addresses. This proxy then opens no node ports, whereas kube-proxy would open them on
@@ -137,7 +127,7 @@ impl NodeView {
                     .copied()
                     .filter(|ip| !ip.is_loopback() && of_family.iter().any(|net| net.contains(ip)))
                     .collect();
-                if of_family.iter().any(|net| is_localhost(net)) {
+                if family == Family::V4 && settings.localhost_node_ports {
                     ips.push(Ipv4Addr::LOCALHOST.into());
                 }
                 ips.sort_unstable();
@@ -148,7 +138,7 @@ impl NodeView {
     }
 
     /// Returns the pod CIDRs of a family. The result is empty unless pod traffic is recognized by its source address.
-    pub fn pod_nets(&self, settings: &RuleSettings, family: Family) -> Vec<IpNet> {
+    pub(crate) fn pod_nets(&self, settings: &RuleSettings, family: Family) -> Vec<IpNet> {
         let nets = match &settings.local_traffic {
             LocalTraffic::ClusterCidrs(nets) => nets,
             LocalTraffic::NodeCidr => &self.info.pod_cidrs,

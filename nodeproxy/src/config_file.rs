@@ -1,80 +1,14 @@
 //! kube-proxy's configuration file (`KubeProxyConfiguration`, `kubeproxy.config.k8s.io/v1alpha1`).
 
-use serde::Deserialize;
 use serde_json::Value;
 
 const KIND: &str = "KubeProxyConfiguration";
 const GROUP: &str = "kubeproxy.config.k8s.io/";
 
-/// The contents of the file. Omitted fields are empty, and durations are not parsed.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ConfigFile {
-    /// `kubeproxy.config.k8s.io/v1alpha1`.
-    pub api_version: String,
-    /// `KubeProxyConfiguration`.
-    pub kind: String,
-    /// The node's name.
-    pub hostname_override: String,
-    /// How to reach the API server.
-    pub client_connection: ClientConnection,
-    /// The cluster's pod CIDRs, separated by commas.
-    #[serde(rename = "clusterCIDR")]
-    pub cluster_cidr: String,
-    /// How the proxy recognizes traffic from this node's pods.
-    pub detect_local_mode: String,
-    /// The interface names for `detect_local_mode`.
-    pub detect_local: DetectLocal,
-    /// The addresses that accept node port traffic.
-    pub node_port_addresses: Option<Vec<String>>,
-    /// The address that serves `/healthz`.
-    pub healthz_bind_address: String,
-    /// The address that serves `/metrics`.
-    pub metrics_bind_address: String,
-    /// Whether the process exits if it cannot bind a port.
-    pub bind_address_hard_fail: bool,
-    /// The proxy mode.
-    pub mode: String,
-    /// The settings of the mode `nftables`.
-    pub nftables: Nftables,
-}
-
-/// How to reach the API server.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
-pub struct ClientConnection {
-    /// The path of a kubeconfig file.
-    pub kubeconfig: String,
-}
-
-/// The names of the interfaces on which pod traffic arrives.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct DetectLocal {
-    /// The name of the bridge.
-    pub bridge_interface: String,
-    /// The common prefix of the interface names.
-    pub interface_name_prefix: String,
-}
-
-/// The settings of the mode `nftables`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Nftables {
-    /// Whether to masquerade all traffic to cluster IPs.
-    pub masquerade_all: bool,
-    /// The bit that marks the packets to masquerade.
-    pub masquerade_bit: Option<u8>,
-    /// The time between resyncs, which also retry failures.
-    pub sync_period: String,
-    /// The minimum time between two syncs.
-    pub min_sync_period: String,
-}
-
 /// The reason why a configuration file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigFileError {
-    /// The file is not valid YAML, or does not match the schema.
+    /// The file is not valid YAML, or has several configurations.
     #[error("{0}")]
     Parse(String),
     /// The file has another kind or API group.
@@ -87,13 +21,8 @@ pub enum ConfigFileError {
     },
 }
 
-/// Parses the fields of [`ConfigFile`]; [`document`] returns all fields of the file.
-pub fn parse(text: &str) -> Result<ConfigFile, ConfigFileError> {
-    serde_json::from_value(document(text)?).map_err(|error| ConfigFileError::Parse(error.to_string()))
-}
-
 /// The `KubeProxyConfiguration` among the YAML documents of a file, without its null fields.
-pub fn document(text: &str) -> Result<Value, ConfigFileError> {
+pub fn parse(text: &str) -> Result<Value, ConfigFileError> {
     // kube-proxy accepts duplicate keys, which occur when a script appends a key that the file already has.
     let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
     let documents: Vec<Value> =
@@ -133,15 +62,15 @@ mod tests {
             iptables: {masqueradeBit: null}\nmode: nftables\nnftables: {masqueradeAll: false, masqueradeBit: null, syncPeriod: 0s}\n\
             nodePortAddresses: null\nwinkernel: {enableDSR: false}\n";
         let file = parse(text).unwrap();
-        assert_eq!((file.cluster_cidr.as_str(), file.mode.as_str()), ("172.20.0.0/16", "nftables"));
-        assert_eq!(file.client_connection.kubeconfig, "/var/lib/kube-proxy/kubeconfig.conf");
-        assert_eq!(file.node_port_addresses, None);
+        assert_eq!([&file["clusterCIDR"], &file["mode"]], ["172.20.0.0/16", "nftables"]);
+        assert_eq!(file["clientConnection"]["kubeconfig"], "/var/lib/kube-proxy/kubeconfig.conf");
+        assert_eq!(file.get("nodePortAddresses"), None);
     }
 
     #[test]
     fn parse_uses_the_last_duplicate_key_like_kube_proxy() {
         let text = "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nmode: ''\nmode: ipvs\n";
-        assert_eq!(parse(text).unwrap().mode, "ipvs");
+        assert_eq!(parse(text).unwrap()["mode"], "ipvs");
     }
 
     #[test]

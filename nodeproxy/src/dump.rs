@@ -7,15 +7,15 @@ use service_api::address::Family;
 use service_client::source::{self, FetchError, Fetched, Item, Query, Summary};
 
 use crate::{
-    agent::{Options, SchedulerProblem, Settings},
+    agent::{SchedulerProblem, Settings},
     config::{Backend, NodeView},
     iptables,
     names::{self, TABLE},
     nft::{json, render},
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
     plan::RuleLayout,
-    sync::Known,
-    track::Seen,
+    sync::PlanInputs,
+    track::WatchEvent,
 };
 
 /// The format in which the rules are printed.
@@ -33,30 +33,23 @@ pub enum OutputFormat {
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
     /// The input cannot be read.
-    #[error("{0}")]
-    Parse(String),
-    /// An object in the text given to [`parse`] does not match the schema of its kind.
-    #[error("{source}")]
-    Object {
-        /// The object's kind.
-        kind: String,
-        /// The cause, with the line and the field.
-        source: serde_json::Error,
-    },
+    #[error(transparent)]
+    Read(#[from] source::DumpError),
     /// A list request failed.
-    #[error("{}", list_failure(.0))]
-    List(#[from] kube::Error),
+    #[error(transparent)]
+    List(#[from] FetchError),
+    /// The server denied a list request, with this message.
+    #[error("{0}")]
+    Forbidden(String),
+    /// The server lacks a required resource.
+    #[error("the server does not serve {0}")]
+    NotServed(&'static str),
+    /// JSON was requested for the shared layout.
+    #[error("--rule-layout=shared has no JSON output; use -o nft")]
+    SharedLayoutAsJson,
     /// No Node has this name.
     #[error("Node {0:?} not found; select a node with --hostname-override")]
     Node(String),
-}
-
-fn list_failure(error: &kube::Error) -> String {
-    match error {
-        kube::Error::Api(status) => status.message.clone(),
-        kube::Error::Service(cause) => cause.to_string(),
-        other => other.to_string(),
-    }
 }
 
 /// The objects from which the rules are built.
@@ -71,9 +64,6 @@ pub struct Objects {
 /// Lists the objects, in pages.
 pub async fn fetch(client: Client) -> Result<Objects, DumpError> {
     let mut objects = Objects::default();
-    let status = |code, message: &str| {
-        kube::Error::Api(kube::core::Status::failure(message, "").with_code(code).boxed())
-    };
     // A server before 1.33 has no ServiceCIDRs.
     for (path, optional) in [
         ("/api/v1/services", false),
@@ -81,17 +71,11 @@ pub async fn fetch(client: Client) -> Result<Objects, DumpError> {
         ("/api/v1/nodes", false),
         ("/apis/networking.k8s.io/v1/servicecidrs", true),
     ] {
-        let failure =
-            match source::fetch(&client, &Query::list(path), &mut |item: Item<'_>| objects.add(item)).await {
-                Ok(Fetched::NotFound) if !optional => {
-                    status(404, &format!("the server does not serve {path}"))
-                }
-                Ok(Fetched::Whole | Fetched::NotFound) => continue,
-                Ok(Fetched::Refused(message)) => status(403, &message),
-                Err(ref error @ FetchError::Status { code, .. }) => status(code, &error.to_string()),
-                Err(error) => kube::Error::Service(error.into()),
-            };
-        return Err(failure.into());
+        match source::fetch(&client, &Query::list(path), &mut |item: Item<'_>| objects.add(item)).await? {
+            Fetched::NotFound if !optional => return Err(DumpError::NotServed(path)),
+            Fetched::Whole | Fetched::NotFound => {}
+            Fetched::Refused(message) => return Err(DumpError::Forbidden(message)),
+        }
     }
     Ok(objects)
 }
@@ -100,28 +84,11 @@ pub async fn fetch(client: Client) -> Result<Objects, DumpError> {
 pub fn read(paths: &[PathBuf]) -> Result<Objects, DumpError> {
     let mut objects = Objects::default();
     let summary = source::read(paths, &mut |item| objects.add(item));
-    warn_about_input(&summary.map_err(|error| DumpError::Parse(error.to_string()))?);
+    warn_about_input(&summary?);
     warn_about_duplicates(&objects.services);
     warn_about_duplicates(&objects.slices);
     warn_about_duplicates(&objects.nodes);
     warn_about_duplicates(&objects.cidrs);
-    Ok(objects)
-}
-
-/// Like [`read`], for text in memory, which may be empty.
-pub fn parse(text: &str) -> Result<Objects, DumpError> {
-    let (mut objects, mut invalid) = (Objects::default(), None);
-    let summary = source::read_bytes("<dump>", text.as_bytes(), &mut |item| {
-        objects.add(item).inspect_err(|_| invalid = Some(item.kind.to_owned()))
-    });
-    match (summary, invalid) {
-        (Ok(summary), _) => warn_about_input(&summary),
-        (Err(source::DumpError::Empty { .. }), _) => {}
-        (Err(error), Some(kind)) => {
-            return Err(DumpError::Object { kind, source: serde::de::Error::custom(error) });
-        }
-        (Err(error), None) => return Err(DumpError::Parse(error.to_string())),
-    }
     Ok(objects)
 }
 
@@ -171,37 +138,27 @@ impl Objects {
 
 /// Renders the rules of the node that `settings` names.
 pub fn rules(objects: &Objects, settings: &Settings, format: OutputFormat) -> Result<String, DumpError> {
-    rules_with(objects, settings, &Options::default(), format)
-}
-
-/// Like [`rules`], for a proxy with these options.
-pub fn rules_with(
-    objects: &Objects,
-    settings: &Settings,
-    options: &Options,
-    format: OutputFormat,
-) -> Result<String, DumpError> {
-    if format == OutputFormat::Json && options.layout == RuleLayout::Shared {
-        return Err(DumpError::Parse("--rule-layout=shared has no JSON output; use -o nft".to_owned()));
+    if format == OutputFormat::Json && settings.layout == RuleLayout::Shared {
+        return Err(DumpError::SharedLayoutAsJson);
     }
-    let localhost = options.sysctls.route_localnet;
+    let localhost = settings.sysctls.route_localnet;
     let variant = iptables::Variant {
-        localhost_node_ports: Some(localhost),
-        forward_invalid: options.sysctls.tcp_be_liberal,
+        localhost_node_ports: localhost,
+        forward_invalid: settings.sysctls.tcp_be_liberal,
         routes_loopback: localhost,
     };
-    let mut cluster = options.empty_cluster(settings);
+    let mut cluster = settings.empty_cluster();
     for node in &objects.nodes {
-        cluster.on_node(Seen::Object(node.clone()));
+        cluster.on_node(WatchEvent::Object(node.clone()));
     }
     for cidr in objects.cidrs.iter().filter(|_| settings.proxy_name.is_none()) {
-        cluster.on_cidr(Seen::Object(cidr.clone()));
+        cluster.on_cidr(WatchEvent::Object(cidr.clone()));
     }
     for service in &objects.services {
-        cluster.on_service(options.drop_ignored_fields(Seen::Object(service.clone())));
+        cluster.on_service(settings.drop_ignored_fields(WatchEvent::Object(service.clone())));
     }
     for slice in &objects.slices {
-        cluster.on_slice(Seen::Object(slice.clone()));
+        cluster.on_slice(WatchEvent::Object(slice.clone()));
     }
     let backend = if format == OutputFormat::Iptables { Backend::Iptables } else { Backend::Nftables };
     for (key, _) in cluster.services() {
@@ -212,20 +169,20 @@ pub fn rules_with(
     let Some(mut info) = cluster.node().cloned() else {
         return Err(DumpError::Node(settings.node_name.clone()));
     };
-    info.addresses.splice(0..0, options.node_ip);
-    let rules = options.rules(&settings.rules, &info);
+    info.addresses.splice(0..0, settings.node_ip);
+    let rules = settings.rules_on(&info);
     // The interfaces of another machine are unknown, so the addresses in its Node object are used instead.
     let node = NodeView { interfaces: info.addresses.clone(), info };
-    let known = Known { cluster: &cluster, node: &node, settings: &rules };
+    let inputs = PlanInputs { cluster: &cluster, node: &node, settings: &rules };
     let mut text = String::new();
     let mut tables = Vec::new();
     for family in [Family::V4, Family::V6] {
         if format == OutputFormat::Iptables {
             let program = if family == Family::V4 { "iptables-restore" } else { "ip6tables-restore" };
             let _ = writeln!(text, "# for {program} --noflush");
-            text.push_str(&iptables::render(known, family, variant, &BTreeSet::new()));
+            text.push_str(&iptables::render(inputs, family, variant, &BTreeSet::new()));
         } else {
-            tables.push((family, known.ordered_table(options.layout, options.nat_order(), family)));
+            tables.push((family, inputs.table(settings.layout, settings.nat_order(), family)));
         }
     }
     match format {

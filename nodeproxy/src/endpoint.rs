@@ -21,7 +21,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// Parses the protocol's name in the API. The default is TCP.
-    pub fn parse(text: Option<&str>) -> Option<Self> {
+    pub(crate) fn parse(text: Option<&str>) -> Option<Self> {
         match text {
             None | Some("" | "TCP") => Some(Self::Tcp),
             Some("UDP") => Some(Self::Udp),
@@ -31,12 +31,12 @@ impl Protocol {
     }
 
     /// Returns the protocol with this number in an IP header.
-    pub fn by_number(number: u8) -> Option<Self> {
+    pub(crate) fn by_number(number: u8) -> Option<Self> {
         [Self::Tcp, Self::Udp, Self::Sctp].into_iter().find(|protocol| protocol.number() == number)
     }
 
     /// `tcp`, `udp` or `sctp`.
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
             Self::Udp => "udp",
@@ -45,7 +45,7 @@ impl Protocol {
     }
 
     /// The number in an IP header (IANA, "Protocol Numbers").
-    pub const fn number(self) -> u8 {
+    pub(crate) const fn number(self) -> u8 {
         match self {
             Self::Tcp => 6,
             Self::Udp => 17,
@@ -62,21 +62,21 @@ impl fmt::Display for Protocol {
 
 /// The IP address and port of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Place {
+pub struct EndpointAddress {
     /// The IP address.
     pub ip: IpAddr,
     /// The port.
     pub port: u16,
 }
 
-impl Place {
+impl EndpointAddress {
     /// The family of the address.
-    pub fn family(self) -> Family {
+    pub(crate) fn family(self) -> Family {
         Family::of(self.ip)
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for EndpointAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         SocketAddr::new(self.ip, self.port).fmt(f)
     }
@@ -98,7 +98,7 @@ impl ServiceKey {
     }
 
     /// The namespace.
-    pub fn namespace(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         self.0.split_once('/').map_or("", |(namespace, _)| namespace)
     }
 

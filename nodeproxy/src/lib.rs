@@ -13,7 +13,7 @@
 
 #![cfg_attr(doc, doc(hidden))]
 
-pub mod addresses;
+mod addresses;
 pub mod agent;
 pub mod config;
 pub mod config_file;
@@ -23,9 +23,8 @@ pub mod endpoint;
 mod handover;
 pub mod health;
 pub mod iptables;
-pub mod metrics;
+mod metrics;
 pub mod migrate;
-mod mode;
 pub mod names;
 pub mod nft;
 pub mod objects;
@@ -33,7 +32,6 @@ pub mod plan;
 mod rank;
 pub mod scheduler;
 mod sockets;
-mod switch;
 pub mod sync;
 pub mod sysctl;
 pub mod track;

@@ -1,12 +1,8 @@
 //! The proxy's metrics. Metrics that kube-proxy also exports have the same names as in kube-proxy.
 
-use std::{
-    sync::{Arc, atomic::AtomicU64},
-    time::Duration,
-};
+use std::{sync::atomic::AtomicU64, time::Duration};
 
 use prometheus_client::{
-    encoding::EncodeLabelSet,
     metrics::{
         counter::Counter,
         family::Family,
@@ -20,59 +16,6 @@ use service_api::address::Family as IpFamily;
 use crate::config::Backend;
 
 type Seconds = Gauge<f64, AtomicU64>;
-
-/// The label for the cause of a failure. Its values are a fixed list, to keep the number of series low.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Reason {
-    /// The category of the error.
-    pub reason: String,
-}
-
-/// The main series. For a metric with the label `ip_family`, this holds the series of the first family.
-#[derive(Debug, Clone)]
-pub struct Metrics {
-    /// How long a sync took, in seconds.
-    pub sync_duration: Histogram,
-    /// The time from a change of a pod or Service until its rules are programmed, in seconds.
-    pub programming: Histogram,
-    /// When the rules were last in sync, in seconds since 1970.
-    pub last_sync: Seconds,
-    /// When a change was last queued, in seconds since 1970.
-    pub last_queued: Seconds,
-    /// The number of committed transactions.
-    pub transactions: Counter,
-    /// The number of steps in committed transactions.
-    pub steps: Counter,
-    /// Transactions that failed.
-    pub failures: Family<Reason, Counter>,
-    /// The number of Services whose rules the kernel rejects.
-    pub refused: Gauge,
-    /// The number of differences that full syncs have repaired.
-    pub put_right: Counter,
-    /// The number of endpoints that are omitted because their address is invalid.
-    pub unusable_endpoints: Gauge,
-    /// The number of health check node ports that cannot be bound.
-    pub health_ports_failed: Gauge,
-    /// The number of deleted conntrack entries.
-    pub conntrack_deleted: Counter,
-    /// The number of watches that are currently failing.
-    pub watches_failing: Gauge,
-}
-
-impl Metrics {
-    /// Creates all series and adds them to `registry`.
-    pub fn new(registry: &mut Registry) -> Self {
-        Series::new(registry, &[IpFamily::V4], Backend::Nftables).metrics
-    }
-
-    /// Counts a failure.
-    pub fn failed(&self, reason: &'static str) {
-        self.failures.get_or_create(&Reason { reason: reason.to_owned() }).inc();
-    }
-}
-
-/// A registry that the metrics server and the proxy share.
-pub type Shared = Arc<parking_lot::Mutex<Registry>>;
 
 type Label = (&'static str, &'static str);
 type ByFamily<M> = Family<[Label; 1], M>;
@@ -125,8 +68,23 @@ impl Changes {
 
 /// All series. One sync covers every family, and is recorded in the series of each family.
 #[derive(Debug, Clone)]
-pub(crate) struct Series {
-    pub(crate) metrics: Metrics,
+pub(crate) struct Metrics {
+    /// The number of committed transactions.
+    pub(crate) transactions: Counter,
+    /// The number of steps in committed transactions.
+    pub(crate) steps: Counter,
+    /// Transactions that failed.
+    failures: Family<[Label; 1], Counter>,
+    /// The number of Services whose rules the kernel rejects.
+    pub(crate) rejected: Gauge,
+    /// The number of differences that full syncs have repaired.
+    pub(crate) repairs: Counter,
+    /// The number of endpoints that are omitted because their address is invalid.
+    pub(crate) unusable_endpoints: Gauge,
+    /// The number of health check node ports that cannot be bound.
+    pub(crate) health_ports_failed: Gauge,
+    /// The number of watches that are currently failing.
+    pub(crate) watches_failing: Gauge,
     pub(crate) services: Changes,
     pub(crate) endpoints: Changes,
     pub(crate) waiting: Gauge,
@@ -142,7 +100,7 @@ pub(crate) struct Series {
     unserved: Family<[Label; 2], Gauge>,
 }
 
-impl Series {
+impl Metrics {
     pub(crate) fn new(registry: &mut Registry, families: &[IpFamily], backend: Backend) -> Self {
         let registry = registry.sub_registry_with_prefix("kubeproxy");
         let families: Vec<_> = families.iter().map(|family| [label(*family)]).collect();
@@ -186,27 +144,18 @@ impl Series {
             Backend::Nftables => "sync_proxy_rules_nftables_sync_failures",
             Backend::Iptables => "sync_proxy_rules_iptables_restore_failures",
         };
-        let first = families.first().copied().unwrap_or([label(IpFamily::V4)]);
-        let metrics = Metrics {
-            sync_duration: syncs.get_or_create_owned(&first),
-            programming: programming.get_or_create_owned(&first),
-            last_sync: last_sync.get_or_create_owned(&first),
-            last_queued: last_queued.get_or_create_owned(&first),
-            conntrack_deleted: conntrack_deleted.get_or_create_owned(&first),
+        Self {
             transactions: add(registry, "nftables_transactions", "Transactions committed"),
             steps: add(registry, "nftables_steps", "Operations in committed transactions"),
             failures: add(registry, failures, "Failed transactions"),
-            refused: add(registry, "refused_services", "Services whose rules the kernel rejects"),
-            put_right: add(registry, "put_right", "Differences repaired by full syncs"),
+            rejected: add(registry, "refused_services", "Services whose rules the kernel rejects"),
+            repairs: add(registry, "put_right", "Differences repaired by full syncs"),
             unusable_endpoints: add(registry, "unusable_endpoints", "Endpoints with an invalid address"),
             health_ports_failed: add(registry, "health_ports_failed", "Health check node ports not bound"),
             watches_failing: add(registry, "watches_failing", "Watches that are failing"),
-        };
-        Self {
             services: Changes::new(registry, "service"),
             endpoints: Changes::new(registry, "endpoint"),
             waiting: add(registry, "waiting_for_other_proxy", "Whether another proxy serves the node"),
-            metrics,
             families,
             syncs,
             full_syncs,
@@ -218,6 +167,11 @@ impl Series {
             last_queued,
             unserved,
         }
+    }
+
+    /// Counts a failed transaction. The reasons are a fixed list, to keep the number of series low.
+    pub(crate) fn record_failure(&self, reason: &'static str) {
+        self.failures.get_or_create(&[("reason", reason)]).inc();
     }
 
     fn set_to_now(&self, gauge: &ByFamily<Seconds>) {

@@ -7,19 +7,19 @@ use std::{net::IpAddr, sync::Arc};
 use data_encoding::BASE32;
 use ring::digest::{SHA256, digest};
 
-use crate::endpoint::{Place, Protocol, ServiceKey};
+use crate::endpoint::{EndpointAddress, Protocol, ServiceKey};
 
 /// The name of a chain or set, which is cheap to clone.
 pub type Name = Arc<str>;
 
 /// The comment of the table. kube-proxy uses the same comment, so the comment also identifies a table that kube-proxy wrote.
-pub const TABLE_COMMENT: &str = "rules for kube-proxy";
+pub(crate) const TABLE_COMMENT: &str = "rules for kube-proxy";
 /// kube-proxy's mode `iptables` creates this chain when it starts. This proxy never creates it.
 pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
 /// kube-proxy's mode `ipvs` does not create [`CANARY`], but each of its syncs creates this chain in the table `nat`. This proxy never does.
 pub(crate) const IPVS_CANARY: &str = "KUBE-LOAD-BALANCER";
 /// The name of the table, in the families `ip` and `ip6`.
-pub const TABLE: &str = "kube-proxy";
+pub(crate) const TABLE: &str = "kube-proxy";
 /// The maximum length of a name after its prefix. This leaves room for the longest prefix and the final NUL within the kernel's limit of
 /// 256 bytes.
 const MAX_NAME_LENGTH: usize = 240;
@@ -32,7 +32,7 @@ pub(crate) fn table(proxy_name: Option<&str>) -> Name {
 }
 
 /// Returns the hash with which a name begins.
-pub fn hash(text: &str) -> String {
+pub(crate) fn hash(text: &str) -> String {
     let mut encoded = BASE32.encode(digest(&SHA256, text.as_bytes()).as_ref());
     encoded.truncate(HASH_LENGTH);
     encoded
@@ -58,12 +58,17 @@ fn port_path(service: &ServiceKey, protocol: Protocol, port_name: &str) -> Strin
 
 /// Returns the common part of the names of one endpoint: `HASH-namespace/name/protocol/port__address/port`. The colons of an IPv6 address
 /// are replaced by dots.
-pub fn endpoint_base(service: &ServiceKey, protocol: Protocol, port_name: &str, place: Place) -> String {
-    let address = match place.ip {
+pub(crate) fn endpoint_base(
+    service: &ServiceKey,
+    protocol: Protocol,
+    port_name: &str,
+    endpoint: EndpointAddress,
+) -> String {
+    let address = match endpoint.ip {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => ip.to_string().replace(':', "."),
     };
-    with_hash_prefix(&format!("{}__{address}/{}", port_path(service, protocol, port_name), place.port))
+    with_hash_prefix(&format!("{}__{address}/{}", port_path(service, protocol, port_name), endpoint.port))
 }
 
 /// Returns the address in a name from [`endpoint_base`], unless the name was truncated.
@@ -73,7 +78,7 @@ pub(crate) fn endpoint_address(name: &str) -> Option<IpAddr> {
 }
 
 /// Whether a chain belongs to a Service. Such a chain has a slash in its name.
-pub fn of_service(chain: &str) -> bool {
+pub(crate) fn of_service(chain: &str) -> bool {
     chain.contains('/')
 }
 
@@ -84,7 +89,7 @@ pub(crate) fn of_endpoint(chain: &str) -> bool {
 }
 
 /// Whether a set records clients for session affinity.
-pub fn is_affinity(set: &str) -> bool {
+pub(crate) fn is_affinity(set: &str) -> bool {
     set.starts_with("affinity-")
 }
 
@@ -99,9 +104,9 @@ mod tests {
         let dns = ServiceKey::new("kube-system", "kube-dns");
         assert_eq!(port_base(&dns, Protocol::Udp, "dns"), "FY5PMXPG-kube-system/kube-dns/udp/dns");
         let sticky = ServiceKey::new("demo", "hello-sticky");
-        let place = Place { ip: "172.20.172.17".parse().unwrap(), port: 8080 };
+        let endpoint = EndpointAddress { ip: "172.20.172.17".parse().unwrap(), port: 8080 };
         assert_eq!(
-            endpoint_base(&sticky, Protocol::Tcp, "http", place),
+            endpoint_base(&sticky, Protocol::Tcp, "http", endpoint),
             "GWRCMAKN-demo/hello-sticky/tcp/http__172.20.172.17/8080"
         );
     }
@@ -109,8 +114,9 @@ mod tests {
     #[test]
     fn an_endpoint_name_has_no_colon_and_is_truncated_if_too_long() {
         let key = ServiceKey::new(&"n".repeat(63), &"s".repeat(63));
-        let place = Place { ip: "fd00:1111:2222:3333:4444:5555:6666:7777".parse().unwrap(), port: 65535 };
-        let name = endpoint_base(&key, Protocol::Sctp, &"p".repeat(63), place);
+        let endpoint =
+            EndpointAddress { ip: "fd00:1111:2222:3333:4444:5555:6666:7777".parse().unwrap(), port: 65535 };
+        let name = endpoint_base(&key, Protocol::Sctp, &"p".repeat(63), endpoint);
         assert!(
             name.len() <= MAX_NAME_LENGTH && !name.contains(':') && name.ends_with(TRUNCATION_SUFFIX),
             "{name}"

@@ -9,7 +9,7 @@ use k8s_openapi::api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::Resource;
 use serde::{Deserialize, Deserializer};
-pub use service_client::objects::{EndpointConditionsWire as ConditionsWire, HintsWire, NamedWire};
+use service_client::objects::{EndpointConditionsWire, HintsWire};
 
 /// Deserializes a list that the API server may omit or send as `null`.
 fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
@@ -50,32 +50,133 @@ const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
 const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
 /// A reason of [`ASSIGNED_CONDITION`]. The condition is true, but the Service's address belongs to a Node or lies in a ServiceCIDR.
 const EXCLUDED_REASON: &str = "AddressExcluded";
-/// An internal annotation, which the proxy adds to a [`ServiceWire`] if the conditions above show that the Service owns its addresses. A
-/// user cannot forge the annotation, because the API server rejects this key.
-const ASSIGNED_MARKER: &str = "status: AddressAssigned";
 
-/// A Service as it is decoded.
-#[derive(Default, Deserialize)]
+/// A `Service`.
+#[derive(Clone, Debug, Default, Deserialize, Resource)]
+#[resource(inherit = api::core::v1::Service)]
 #[serde(default)]
-pub(crate) struct DecodedService {
+pub struct ServiceWire {
+    /// Metadata.
     #[serde(deserialize_with = "meta")]
-    pub metadata: ObjectMeta,
-    pub spec: ServiceSpecWire,
-    pub status: DecodedStatus,
+    pub(crate) metadata: ObjectMeta,
+    /// Desired state.
+    pub(crate) spec: ServiceSpecWire,
+    /// The status, with the load balancer's addresses.
+    pub(crate) status: ServiceStatusWire,
+}
+/// A Service's spec.
+#[derive(Clone, Debug, Deserialize, prost::Message)]
+#[serde(rename_all = "camelCase", default)]
+#[prost(skip_debug)]
+pub(crate) struct ServiceSpecWire {
+    /// `ClusterIP`, `NodePort`, `LoadBalancer` or `ExternalName`.
+    #[serde(rename = "type")]
+    #[prost(string, optional, tag = 4)]
+    pub(crate) kind: Option<String>,
+    /// The first cluster IP, for objects that are older than `clusterIPs`.
+    #[serde(rename = "clusterIP")]
+    #[prost(string, optional, tag = 3)]
+    pub(crate) cluster_ip: Option<String>,
+    /// The cluster IPs, one of each family.
+    #[serde(rename = "clusterIPs", deserialize_with = "list")]
+    #[prost(string, repeated, tag = 18)]
+    pub(crate) cluster_ips: Vec<String>,
+    /// Addresses that are routed to the nodes by something outside Kubernetes.
+    #[serde(rename = "externalIPs", deserialize_with = "list")]
+    #[prost(string, repeated, tag = 5)]
+    pub(crate) external_ips: Vec<String>,
+    /// The client CIDRs that may reach the load balancer.
+    #[serde(deserialize_with = "list")]
+    #[prost(string, repeated, tag = 9)]
+    pub(crate) load_balancer_source_ranges: Vec<String>,
+    /// Ports.
+    #[serde(deserialize_with = "list")]
+    #[prost(message, repeated, tag = 1)]
+    pub(crate) ports: Vec<ServicePortWire>,
+    /// `None` or `ClientIP`.
+    #[prost(string, optional, tag = 7)]
+    pub(crate) session_affinity: Option<String>,
+    /// The settings of session affinity.
+    #[prost(message, optional, tag = 14)]
+    pub(crate) session_affinity_config: Option<AffinityWire>,
+    /// `Cluster` or `Local`, for traffic from outside the cluster.
+    #[prost(string, optional, tag = 11)]
+    pub(crate) external_traffic_policy: Option<String>,
+    /// `Cluster` or `Local`, for traffic to the cluster IPs.
+    #[prost(string, optional, tag = 22)]
+    pub(crate) internal_traffic_policy: Option<String>,
+    /// The node port on which load balancers check the health of each node.
+    #[prost(int32, optional, tag = 12)]
+    pub(crate) health_check_node_port: Option<i32>,
 }
 
-/// [`ServiceStatusWire`] with the conditions.
-#[derive(Deserialize, prost::Message)]
+/// A port of a Service.
+#[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct DecodedStatus {
+#[prost(skip_debug)]
+pub(crate) struct ServicePortWire {
+    /// The port's name.
+    #[prost(string, optional, tag = 1)]
+    pub(crate) name: Option<String>,
+    /// `TCP`, `UDP` or `SCTP`.
+    #[prost(string, optional, tag = 2)]
+    pub(crate) protocol: Option<String>,
+    /// The port number.
+    #[prost(int32, tag = 3)]
+    pub(crate) port: i32,
+    /// The node port.
+    #[prost(int32, optional, tag = 5)]
+    pub(crate) node_port: Option<i32>,
+}
+
+/// The settings of session affinity.
+#[derive(Clone, Debug, Deserialize, prost::Message)]
+#[serde(rename_all = "camelCase", default)]
+#[prost(skip_debug)]
+pub(crate) struct AffinityWire {
+    /// The settings of affinity by client IP.
+    #[serde(rename = "clientIP")]
+    #[prost(message, optional, tag = 1)]
+    pub(crate) client_ip: Option<ClientIpWire>,
+}
+
+/// The settings of session affinity by client IP.
+#[derive(Clone, Debug, Deserialize, prost::Message)]
+#[serde(rename_all = "camelCase", default)]
+#[prost(skip_debug)]
+pub(crate) struct ClientIpWire {
+    /// How long a client keeps its endpoint, in seconds.
+    #[prost(uint32, optional, tag = 1)]
+    pub(crate) timeout_seconds: Option<u32>,
+}
+
+/// A Service's status.
+#[derive(Clone, Debug, Deserialize, prost::Message)]
+#[serde(rename_all = "camelCase", default)]
+#[prost(skip_debug)]
+pub(crate) struct ServiceStatusWire {
+    /// The load balancer.
     #[prost(message, required, tag = 1)]
-    pub load_balancer: LoadBalancerWire,
+    pub(crate) load_balancer: LoadBalancerWire,
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 2)]
     conditions: Vec<Condition>,
 }
 
-#[derive(Deserialize, prost::Message)]
+impl ServiceStatusWire {
+    /// Whether the load balancer addresses certainly belong to this Service alone. Only then may the proxy reject their unused ports. If
+    /// another host had such an address, the rejections would cut the cluster off from that host.
+    pub(crate) fn owns_addresses(&self) -> bool {
+        let true_condition = |kind| {
+            self.conditions.iter().find(|condition| condition.kind == kind && condition.status == "True")
+        };
+        true_condition(ASSIGNED_CONDITION).is_some_and(|assigned| assigned.reason != EXCLUDED_REASON)
+            && true_condition(ANNOUNCED_CONDITION).is_some()
+    }
+}
+
+/// A condition of a Service.
+#[derive(Clone, Deserialize, prost::Message)]
 #[serde(default)]
 struct Condition {
     #[serde(rename = "type")]
@@ -87,169 +188,28 @@ struct Condition {
     reason: String,
 }
 
-impl DecodedStatus {
-    /// Whether the load balancer addresses certainly belong to this Service alone. Only then may the proxy reject their unused ports. If
-    /// another host had such an address, the rejections would cut the cluster off from that host.
-    fn owns_addresses(&self) -> bool {
-        let true_condition = |kind| {
-            self.conditions.iter().find(|condition| condition.kind == kind && condition.status == "True")
-        };
-        true_condition(ASSIGNED_CONDITION).is_some_and(|assigned| assigned.reason != EXCLUDED_REASON)
-            && true_condition(ANNOUNCED_CONDITION).is_some()
-    }
-}
-
-impl From<DecodedService> for ServiceWire {
-    fn from(DecodedService { mut metadata, spec, status }: DecodedService) -> Self {
-        if status.owns_addresses() {
-            metadata.annotations.get_or_insert_default().insert(ASSIGNED_MARKER.to_owned(), String::new());
-        }
-        Self { metadata, spec, status: ServiceStatusWire { load_balancer: status.load_balancer } }
-    }
-}
-
-impl ServiceWire {
-    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
-        self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
-    }
-
-    /// Whether `load-balancer-controller` assigned the addresses and a node announces them. The Service's address pool annotation does not
-    /// prove this, because the Service's author can write that annotation.
-    pub(crate) fn has_assigned_addresses(&self) -> bool {
-        self.annotation(ASSIGNED_MARKER).is_some()
-    }
-}
-
-/// A `Service`.
-#[derive(Clone, Debug, Default, Deserialize, Resource)]
-#[resource(inherit = api::core::v1::Service)]
-#[serde(from = "DecodedService")]
-pub struct ServiceWire {
-    /// Metadata.
-    pub metadata: ObjectMeta,
-    /// Desired state.
-    pub spec: ServiceSpecWire,
-    /// The status, with the load balancer's addresses.
-    pub status: ServiceStatusWire,
-}
-/// A Service's spec.
-#[derive(Clone, Debug, Deserialize, prost::Message)]
-#[serde(rename_all = "camelCase", default)]
-#[prost(skip_debug)]
-pub struct ServiceSpecWire {
-    /// `ClusterIP`, `NodePort`, `LoadBalancer` or `ExternalName`.
-    #[serde(rename = "type")]
-    #[prost(string, optional, tag = 4)]
-    pub kind: Option<String>,
-    /// The first cluster IP, for objects that are older than `clusterIPs`.
-    #[serde(rename = "clusterIP")]
-    #[prost(string, optional, tag = 3)]
-    pub cluster_ip: Option<String>,
-    /// The cluster IPs, one of each family.
-    #[serde(rename = "clusterIPs", deserialize_with = "list")]
-    #[prost(string, repeated, tag = 18)]
-    pub cluster_ips: Vec<String>,
-    /// Addresses that are routed to the nodes by something outside Kubernetes.
-    #[serde(rename = "externalIPs", deserialize_with = "list")]
-    #[prost(string, repeated, tag = 5)]
-    pub external_ips: Vec<String>,
-    /// The client CIDRs that may reach the load balancer.
-    #[serde(deserialize_with = "list")]
-    #[prost(string, repeated, tag = 9)]
-    pub load_balancer_source_ranges: Vec<String>,
-    /// Ports.
-    #[serde(deserialize_with = "list")]
-    #[prost(message, repeated, tag = 1)]
-    pub ports: Vec<ServicePortWire>,
-    /// `None` or `ClientIP`.
-    #[prost(string, optional, tag = 7)]
-    pub session_affinity: Option<String>,
-    /// The settings of session affinity.
-    #[prost(message, optional, tag = 14)]
-    pub session_affinity_config: Option<AffinityWire>,
-    /// `Cluster` or `Local`, for traffic from outside the cluster.
-    #[prost(string, optional, tag = 11)]
-    pub external_traffic_policy: Option<String>,
-    /// `Cluster` or `Local`, for traffic to the cluster IPs.
-    #[prost(string, optional, tag = 22)]
-    pub internal_traffic_policy: Option<String>,
-    /// The node port on which load balancers check the health of each node.
-    #[prost(int32, optional, tag = 12)]
-    pub health_check_node_port: Option<i32>,
-}
-
-/// A port of a Service.
-#[derive(Clone, Debug, Deserialize, prost::Message)]
-#[serde(rename_all = "camelCase", default)]
-#[prost(skip_debug)]
-pub struct ServicePortWire {
-    /// The port's name.
-    #[prost(string, optional, tag = 1)]
-    pub name: Option<String>,
-    /// `TCP`, `UDP` or `SCTP`.
-    #[prost(string, optional, tag = 2)]
-    pub protocol: Option<String>,
-    /// The port number.
-    #[prost(int32, tag = 3)]
-    pub port: i32,
-    /// The node port.
-    #[prost(int32, optional, tag = 5)]
-    pub node_port: Option<i32>,
-}
-
-/// The settings of session affinity.
-#[derive(Clone, Debug, Deserialize, prost::Message)]
-#[serde(rename_all = "camelCase", default)]
-#[prost(skip_debug)]
-pub struct AffinityWire {
-    /// The settings of affinity by client IP.
-    #[serde(rename = "clientIP")]
-    #[prost(message, optional, tag = 1)]
-    pub client_ip: Option<ClientIpWire>,
-}
-
-/// The settings of session affinity by client IP.
-#[derive(Clone, Debug, Deserialize, prost::Message)]
-#[serde(rename_all = "camelCase", default)]
-#[prost(skip_debug)]
-pub struct ClientIpWire {
-    /// How long a client keeps its endpoint, in seconds.
-    #[prost(uint32, optional, tag = 1)]
-    pub timeout_seconds: Option<u32>,
-}
-
-/// A Service's status.
-#[derive(Clone, Debug, Deserialize, prost::Message)]
-#[serde(rename_all = "camelCase", default)]
-#[prost(skip_debug)]
-pub struct ServiceStatusWire {
-    /// The load balancer.
-    #[prost(message, required, tag = 1)]
-    pub load_balancer: LoadBalancerWire,
-}
-
 /// A load balancer.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]
 #[prost(skip_debug)]
-pub struct LoadBalancerWire {
+pub(crate) struct LoadBalancerWire {
     /// Its addresses.
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 1)]
-    pub ingress: Vec<IngressWire>,
+    pub(crate) ingress: Vec<IngressWire>,
 }
 
 /// An address of a load balancer.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
-pub struct IngressWire {
+pub(crate) struct IngressWire {
     /// The address.
     #[prost(string, optional, tag = 1)]
-    pub ip: Option<String>,
+    pub(crate) ip: Option<String>,
     /// `VIP` or `Proxy`; absent means `VIP`.
     #[prost(string, optional, tag = 3)]
-    pub ip_mode: Option<String>,
+    pub(crate) ip_mode: Option<String>,
 }
 
 /// An `EndpointSlice`.
@@ -259,50 +219,50 @@ pub struct IngressWire {
 pub struct SliceWire {
     /// Metadata.
     #[serde(deserialize_with = "meta")]
-    pub metadata: ObjectMeta,
+    pub(crate) metadata: ObjectMeta,
     /// `IPv4`, `IPv6` or `FQDN`.
-    pub address_type: String,
+    pub(crate) address_type: String,
     /// Endpoints.
     #[serde(deserialize_with = "list")]
-    pub endpoints: Vec<EndpointWire>,
+    pub(crate) endpoints: Vec<EndpointWire>,
     /// Ports.
     #[serde(deserialize_with = "list")]
-    pub ports: Vec<SlicePortWire>,
+    pub(crate) ports: Vec<SlicePortWire>,
 }
 /// A port of a slice.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]
 #[prost(skip_debug)]
-pub struct SlicePortWire {
+pub(crate) struct SlicePortWire {
     /// The port's name.
     #[prost(string, optional, tag = 1)]
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// `TCP`, `UDP` or `SCTP`.
     #[prost(string, optional, tag = 2)]
-    pub protocol: Option<String>,
+    pub(crate) protocol: Option<String>,
     /// The port number.
     #[prost(int32, optional, tag = 3)]
-    pub port: Option<i32>,
+    pub(crate) port: Option<i32>,
 }
 
 /// An endpoint of a slice.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
-pub struct EndpointWire {
+pub(crate) struct EndpointWire {
     /// The endpoint's addresses. Only the first is used.
     #[serde(deserialize_with = "list")]
     #[prost(string, repeated, tag = 1)]
-    pub addresses: Vec<String>,
+    pub(crate) addresses: Vec<String>,
     /// Conditions.
     #[prost(message, required, tag = 2)]
-    pub conditions: ConditionsWire,
+    pub(crate) conditions: EndpointConditionsWire,
     /// The name of the endpoint's node.
     #[prost(string, optional, tag = 6)]
-    pub node_name: Option<String>,
+    pub(crate) node_name: Option<String>,
     /// The topology hints: the zones or nodes that the endpoint should serve.
     #[prost(message, optional, tag = 8)]
-    pub hints: Option<HintsWire>,
+    pub(crate) hints: Option<HintsWire>,
 }
 
 /// A `Node`.
@@ -312,60 +272,60 @@ pub struct EndpointWire {
 pub struct NodeWire {
     /// Metadata.
     #[serde(deserialize_with = "meta")]
-    pub metadata: ObjectMeta,
+    pub(crate) metadata: ObjectMeta,
     /// Desired state.
-    pub spec: NodeSpecWire,
+    pub(crate) spec: NodeSpecWire,
     /// Observed state.
-    pub status: NodeStatusWire,
+    pub(crate) status: NodeStatusWire,
 }
 /// A Node's spec.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
 #[prost(skip_debug)]
-pub struct NodeSpecWire {
+pub(crate) struct NodeSpecWire {
     /// The pod CIDRs of this node.
     #[serde(rename = "podCIDRs", deserialize_with = "list")]
     #[prost(string, repeated, tag = 7)]
-    pub pod_cidrs: Vec<String>,
+    pub(crate) pod_cidrs: Vec<String>,
     /// Taints.
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 5)]
-    pub taints: Vec<TaintWire>,
+    pub(crate) taints: Vec<TaintWire>,
 }
 
 /// A taint.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]
 #[prost(skip_debug)]
-pub struct TaintWire {
+pub(crate) struct TaintWire {
     /// Its key.
     #[prost(string, tag = 1)]
-    pub key: String,
+    pub(crate) key: String,
 }
 
 /// A Node's status.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]
 #[prost(skip_debug)]
-pub struct NodeStatusWire {
+pub(crate) struct NodeStatusWire {
     /// Addresses.
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 5)]
-    pub addresses: Vec<NodeAddressWire>,
+    pub(crate) addresses: Vec<NodeAddressWire>,
 }
 
 /// An address of a Node.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]
 #[prost(skip_debug)]
-pub struct NodeAddressWire {
+pub(crate) struct NodeAddressWire {
     /// `InternalIP`, `ExternalIP`, `Hostname`, ...
     #[serde(rename = "type")]
     #[prost(string, tag = 1)]
-    pub kind: String,
+    pub(crate) kind: String,
     /// The address.
     #[prost(string, tag = 2)]
-    pub address: String,
+    pub(crate) address: String,
 }
 
 /// A `ServiceCIDR`.
@@ -375,17 +335,17 @@ pub struct NodeAddressWire {
 pub struct ServiceCidrWire {
     /// Metadata.
     #[serde(deserialize_with = "meta")]
-    pub metadata: ObjectMeta,
+    pub(crate) metadata: ObjectMeta,
     /// Desired state.
-    pub spec: CidrSpecWire,
+    pub(crate) spec: CidrSpecWire,
 }
 /// A ServiceCIDR's spec.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]
 #[prost(skip_debug)]
-pub struct CidrSpecWire {
+pub(crate) struct CidrSpecWire {
     /// The ranges.
     #[serde(deserialize_with = "list")]
     #[prost(string, repeated, tag = 1)]
-    pub cidrs: Vec<String>,
+    pub(crate) cidrs: Vec<String>,
 }

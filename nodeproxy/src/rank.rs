@@ -5,9 +5,9 @@
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     /// Whether the address is not the Service's cluster IP.
-    pub is_external: bool,
-    pub outcome: Outcome,
-    pub created: i64,
+    pub(crate) is_external: bool,
+    pub(crate) outcome: Outcome,
+    pub(crate) created: i64,
 }
 
 /// What this node does with traffic from outside to a port of a Service. A Service that cannot answer must not block one that can.

@@ -9,7 +9,7 @@ use std::{
 use ring::digest::{SHA256, digest};
 
 use crate::{
-    endpoint::Place,
+    endpoint::EndpointAddress,
     names::{self, Name},
 };
 
@@ -27,7 +27,6 @@ pub(crate) const SEED: u32 = 0x5ca1_ab1e;
 
 /// How a new connection is assigned to an endpoint.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scheduler {
     /// Uniformly at random.
     #[default]
@@ -40,7 +39,7 @@ pub enum Scheduler {
 
 impl Scheduler {
     /// Reads a value of [`SCHEDULER_ANNOTATION`].
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         [Self::Random, Self::RoundRobin, Self::SourceHash]
             .into_iter()
             .find(|candidate| candidate.to_string() == text)
@@ -55,7 +54,7 @@ impl Scheduler {
 
     /// Assigns the slots of a map to endpoints. Only the endpoints' IP addresses are hashed, not their ports, so a client reaches the same
     /// pod on all ports.
-    pub(crate) fn endpoint_slots(self, endpoints: &[Place]) -> Slots<'_, Place> {
+    pub(crate) fn endpoint_slots(self, endpoints: &[EndpointAddress]) -> Slots<'_, EndpointAddress> {
         self.slots(endpoints, |endpoint| endpoint.ip.to_string())
     }
 
@@ -143,8 +142,8 @@ impl fmt::Display for Scheduler {
 mod tests {
     use super::*;
 
-    fn endpoints(network: u8, count: u8) -> Vec<Place> {
-        (1..=count).map(|host| Place { ip: [10, network, 0, host].into(), port: 80 }).collect()
+    fn endpoints(network: u8, count: u8) -> Vec<EndpointAddress> {
+        (1..=count).map(|host| EndpointAddress { ip: [10, network, 0, host].into(), port: 80 }).collect()
     }
 
     /// The targets of 1,024 evenly spaced hash values.
@@ -183,18 +182,21 @@ mod tests {
     #[case("fd00::")]
     fn with_affinity_a_client_reaches_the_same_pod_on_every_port(#[case] network: &str) {
         let service = crate::endpoint::ServiceKey::new("demo", "web");
-        let places = |port| -> Vec<Place> {
-            (1..=5).map(|host| Place { ip: format!("{network}{host}").parse().unwrap(), port }).collect()
+        let endpoints = |port| -> Vec<EndpointAddress> {
+            (1..=5)
+                .map(|host| EndpointAddress { ip: format!("{network}{host}").parse().unwrap(), port })
+                .collect()
         };
-        let plain_endpoints = places(80);
+        let plain_endpoints = endpoints(80);
         let expected: Vec<_> = sample(&Scheduler::SourceHash.endpoint_slots(&plain_endpoints))
             .iter()
-            .map(|place| place.ip)
+            .map(|endpoint| endpoint.ip)
             .collect();
         for (name, port) in [("http", 80), ("https", 443)] {
-            let chain =
-                |place| names::endpoint_base(&service, crate::endpoint::Protocol::Tcp, name, place).into();
-            let chains: Vec<Name> = places(port).into_iter().map(chain).collect();
+            let chain = |endpoint| {
+                names::endpoint_base(&service, crate::endpoint::Protocol::Tcp, name, endpoint).into()
+            };
+            let chains: Vec<Name> = endpoints(port).into_iter().map(chain).collect();
             let reached = sample(&Scheduler::SourceHash.chain_slots(&chains));
             let index = |name| chains.iter().position(|chain| chain == name).unwrap();
             assert_eq!(

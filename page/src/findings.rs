@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use crate::Refused;
+use crate::Rejection;
 
 /// The pause after a check is this many times as long as the check took, so that a large cluster is checked less often.
 const PAUSE_FACTOR: u32 = 10;
@@ -17,7 +17,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(2);
 struct CheckResult {
     started: Instant,
     next_allowed: Instant,
-    report: Result<Bytes, Refused>,
+    report: Result<Bytes, Rejection>,
 }
 
 #[derive(Default)]
@@ -27,8 +27,8 @@ impl Findings {
     /// Returns the result of a check that started during this call. Concurrent callers share one check.
     pub(crate) async fn fresh_report(
         &self,
-        check: impl Future<Output = Result<Value, Refused>>,
-    ) -> Result<Bytes, Refused> {
+        check: impl Future<Output = Result<Value, Rejection>>,
+    ) -> Result<Bytes, Rejection> {
         let requested = Instant::now();
         let mut last = self.0.lock().await;
         match &*last {

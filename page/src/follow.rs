@@ -9,7 +9,7 @@ use serde::Deserialize;
 use service_api::crds::{LoadBalancerPool, metallb::IPAddressPool};
 use service_client::{
     api::{RequestError, WatchError},
-    objects::{CustomKind, IdentityWire, Lenient, ObjectKind, Read, Watched},
+    objects::{IdentityWire, Lenient, ObjectKind, Read, Watched},
     watch::{
         guard::{Guard, Observer},
         set::WatchSet,
@@ -42,7 +42,7 @@ pub(crate) async fn watch_all_kinds(client: &Client, watch_state: &Arc<WatchStat
     start::<kinds::Node>(&mut watches, watch_state);
     let error = watches.panicked().await;
     drop(watches);
-    tracing::error!(%error, "a watch of the web UI panicked (this is a bug); its tables are no longer updated");
+    tracing::error!(target: "service_page::follow", %error, "a watch of the web UI panicked (this is a bug); its tables are no longer updated");
     for kind in Kind::ALL {
         watch_state.change(|tables| {
             tables.set_state(kind, State::Failing("a watch panicked; see the log".to_owned()));
@@ -54,7 +54,7 @@ pub(crate) async fn watch_all_kinds(client: &Client, watch_state: &Arc<WatchStat
 fn start<S: TableObject>(watches: &mut WatchSet, watch_state: &Arc<WatchState>) {
     let watch_state = Arc::clone(watch_state);
     let observer = Arc::new(TableObserver { watch_state: Arc::clone(&watch_state), kind: S::KIND });
-    let guard = Guard::new(Object::<S>::KIND, observer, None);
+    let guard = Guard::new(Object::<S>::KIND, observer);
     watches.start(guard, move |event| watch_state.change(|tables| apply::<S>(tables, event)));
 }
 
@@ -67,7 +67,7 @@ fn apply<S: TableObject>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S
         WatchEvent::Gone(object) => tables.remove(S::KIND, &object.identity().key()),
         WatchEvent::Seen(object) => match object.read {
             Read::Whole(object) => tables.set(S::KIND, key_of(object.0.meta()), object.0.row()),
-            Read::Unreadable(_) | Read::Partial(_) => {}
+            Read::Unreadable(_) => {}
         },
     }
 }
@@ -85,13 +85,10 @@ impl<S: TableObject> Watched for Object<S> {
         Kind::Cidrs => ObjectKind::Cidrs,
         Kind::NodePorts => ObjectKind::NodePorts,
         Kind::PortRanges => ObjectKind::NodePortRanges,
-        Kind::Pools | Kind::BalancerPools | Kind::MetalLbPools => ObjectKind::Pools,
+        Kind::Pools => ObjectKind::Pools,
+        Kind::BalancerPools => ObjectKind::LoadBalancerPools,
+        Kind::MetalLbPools => ObjectKind::MetalLbPools,
         Kind::Nodes => ObjectKind::Nodes,
-    };
-    const CUSTOM: Option<CustomKind> = match S::KIND {
-        Kind::BalancerPools => LoadBalancerPool::CUSTOM,
-        Kind::MetalLbPools => IPAddressPool::CUSTOM,
-        _ => None,
     };
     const METADATA_ONLY: bool = matches!(S::KIND, Kind::Nodes);
 
@@ -111,16 +108,12 @@ struct TableObserver {
 }
 
 impl Observer for TableObserver {
-    fn answered(&self, _: ObjectKind) {}
-
-    fn listed(&self, _: ObjectKind) {}
-
     /// Clears a failure once the watch works again.
-    fn works(&self, _: ObjectKind) {
+    fn on_healthy(&self, _: ObjectKind) {
         self.watch_state.change(|tables| tables.set_state(self.kind, State::Current));
     }
 
-    fn failed(&self, _: ObjectKind, error: &WatchError, retry_delay: Duration) {
+    fn on_failure(&self, _: ObjectKind, error: &WatchError, retry_delay: Duration) {
         if let Some(state) = state_after_error(error, retry_delay) {
             self.watch_state.change(|tables| tables.set_state(self.kind, state));
         }
@@ -129,9 +122,9 @@ impl Observer for TableObserver {
 
 fn state_after_error(error: &WatchError, backoff: Duration) -> Option<State> {
     match error {
-        WatchError::Refused(RequestError::NotFound(_)) => Some(State::NotServed),
-        WatchError::Refused(RequestError::Rejected { message, .. }) => Some(State::Failing(message.clone())),
-        WatchError::Refused(_) => Some(State::Failing(error.to_string())),
+        WatchError::Request(RequestError::NotFound(_)) => Some(State::NotServed),
+        WatchError::Request(RequestError::Rejected { message, .. }) => Some(State::Failing(message.clone())),
+        WatchError::Request(_) => Some(State::Failing(error.to_string())),
         _ => (backoff >= MIN_BACKOFF_TO_REPORT).then(|| State::Failing(error.to_string())),
     }
 }
@@ -146,7 +139,7 @@ mod tests {
         assert_eq!(rejected(RequestError::NotFound(String::new())), Some(State::NotServed));
         let forbidden = RequestError::Rejected { code: 403, message: "why".to_owned() };
         assert_eq!(rejected(forbidden), Some(State::Failing("why".to_owned())));
-        let broken = WatchError::Broken("reset".to_owned());
+        let broken = WatchError::ConnectionClosed("reset".to_owned());
         assert_eq!(state_after_error(&broken, Duration::ZERO), None);
         assert_eq!(
             state_after_error(&broken, MIN_BACKOFF_TO_REPORT),

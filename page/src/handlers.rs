@@ -1,6 +1,6 @@
 //! The handlers for authorized viewers: all rows, live updates, one Service, its timeline, the outages, one object, and explanations.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
     Json,
@@ -42,7 +42,7 @@ const BATCH_PERIOD: Duration = Duration::from_millis(100);
 const MAX_BATCH_LINES: usize = 256;
 
 /// Serves the rows of all tables. Each table has one row per object of its kind.
-pub(crate) async fn data(State(shared): State<Shared>) -> Response {
+pub(crate) async fn data(State(shared): State<Arc<Shared>>) -> Response {
     let rows = shared.live.record_request().all_rows_json(&shared.settings_json);
     ([(header::CONTENT_TYPE, JSON)], rows).into_response()
 }
@@ -56,14 +56,17 @@ pub(crate) struct LineRange {
 }
 
 /// Serves the requested range of this process's recent log lines.
-pub(crate) async fn reconciles(State(shared): State<Shared>, Query(range): Query<LineRange>) -> Response {
+pub(crate) async fn reconciles(
+    State(shared): State<Arc<Shared>>,
+    Query(range): Query<LineRange>,
+) -> Response {
     let numbers = range.after.saturating_add(1)..=range.through.unwrap_or(u64::MAX);
     ([(header::CONTENT_TYPE, JSON)], shared.reconciles.lines_in_range(numbers)).into_response()
 }
 
 /// Serves the timeline of one Service, which is built from this process's recent log lines.
 pub(crate) async fn timeline(
-    State(shared): State<Shared>,
+    State(shared): State<Arc<Shared>>,
     Path((namespace, name)): Path<(String, String)>,
     Query(window): Query<Window>,
 ) -> Response {
@@ -79,7 +82,7 @@ pub(crate) async fn timeline(
 }
 
 /// Serves the first rows of `logs --outages` for this process's recent log lines.
-pub(crate) async fn outages(State(shared): State<Shared>) -> Response {
+pub(crate) async fn outages(State(shared): State<Arc<Shared>>) -> Response {
     Json(history::outages(&shared.reconciles.all(), jiff::Timestamp::now().as_millisecond())).into_response()
 }
 
@@ -88,7 +91,7 @@ pub(crate) async fn outages(State(shared): State<Shared>) -> Response {
 /// * `changes` carries the rows that changed.
 /// * `reconciles` carries new log lines.
 /// * `anew` tells the browser to reload all rows.
-pub(crate) async fn events(State(shared): State<Shared>) -> Response {
+pub(crate) async fn events(State(shared): State<Arc<Shared>>) -> Response {
     let Some(viewer) = shared.live.add_viewer() else {
         return reject(StatusCode::SERVICE_UNAVAILABLE, "too many viewers: close another tab");
     };
@@ -158,7 +161,7 @@ impl Subscription {
 
 /// Serves one Service with its EndpointSlices.
 pub(crate) async fn service(
-    State(shared): State<Shared>,
+    State(shared): State<Arc<Shared>>,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
     if !is_valid_name(&namespace) || !is_valid_name(&name) {
@@ -181,7 +184,7 @@ pub(crate) async fn service(
 
 /// Serves one object, with only the fields that the web UI may show.
 pub(crate) async fn object(
-    State(shared): State<Shared>,
+    State(shared): State<Arc<Shared>>,
     Path((resource, name)): Path<(String, String)>,
 ) -> Response {
     let Some(resource) = resource_of(&resource) else {
@@ -219,33 +222,27 @@ async fn get_by_name(objects: &Api<DynamicObject>, name: &str) -> Result<Option<
     }
 }
 
-/// Serves the explanation of an object, or a 404 if the web UI was started without an explainer.
+/// Serves the explanation of an object.
 pub(crate) async fn explain(
-    State(shared): State<Shared>,
+    State(shared): State<Arc<Shared>>,
     Path((kind, name)): Path<(String, String)>,
 ) -> Response {
-    let Some(explainer) = &shared.explainer else {
-        return reject(StatusCode::NOT_FOUND, "explanations are not available");
-    };
     if !kind.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
         || !name.split('/').all(is_valid_name)
     {
         return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let (namespace, name) = name.split_once('/').unwrap_or(("", &name));
-    match explainer.explain(&kind, namespace, name).await {
+    match shared.explainer.explain(&kind, namespace, name).await {
         Ok(explained) => Json(explained).into_response(),
         Err(rejection) => reject(rejection.status, &rejection.message),
     }
 }
 
 /// Checks all Services for problems and serves the findings.
-pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
-    let Some(explainer) = shared.explainer.clone() else {
-        return reject(StatusCode::NOT_FOUND, "findings are not available");
-    };
+pub(crate) async fn findings(State(shared): State<Arc<Shared>>) -> Response {
     // Use a separate task, so that a viewer who disconnects does not cancel the check or skip the pause that follows it.
-    match tokio::spawn(async move { shared.findings.fresh_report(explainer.check()).await }).await {
+    match tokio::spawn(async move { shared.findings.fresh_report(shared.explainer.check()).await }).await {
         Ok(Ok(report)) => ([(header::CONTENT_TYPE, JSON)], report).into_response(),
         Ok(Err(rejection)) => reject(rejection.status, &rejection.message),
         Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),

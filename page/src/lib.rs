@@ -33,40 +33,25 @@ mod view;
 
 use std::{
     fmt,
-    future::Future,
-    pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use axum::Router;
-use http::StatusCode;
+use futures::future::BoxFuture;
 use kube::Client;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use service_allocators::{NodePortRange, bands::port_band};
-pub use service_history::timeline;
 use tokio_util::sync::CancellationToken;
 
 use self::{access::Sessions, live::Live};
-pub use self::{reconciles::Reconciles, view::SliceLimits};
-
-/// A boxed future.
-pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// The reason why a request is rejected.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
-    /// The status code of the response.
-    pub status: StatusCode,
-    /// The error message.
-    pub message: String,
-}
+pub use self::{reconciles::Reconciles, rejection::Rejection, view::SliceLimits};
 
 /// Authorizes viewers of the web UI.
-pub trait Authority: Send + Sync + 'static {
+pub trait Authorizer: Send + Sync + 'static {
     /// Checks that the token's holder may view the UI. Without a token, it checks whether anonymous access is allowed.
-    fn may_look<'a>(&'a self, token: Option<&'a str>) -> Later<'a, Result<(), Refused>>;
+    fn authorize<'a>(&'a self, token: Option<&'a str>) -> BoxFuture<'a, Result<(), Rejection>>;
 }
 
 /// Explains the state of an object.
@@ -77,14 +62,10 @@ pub trait Explainer: Send + Sync + 'static {
         kind: &'a str,
         namespace: &'a str,
         name: &'a str,
-    ) -> Later<'a, Result<Value, Refused>>;
+    ) -> BoxFuture<'a, Result<Value, Rejection>>;
 
-    /// Returns the findings for all Services, as `check -A -o json` prints them. The default implementation returns a 404 error.
-    fn check(&self) -> Later<'_, Result<Value, Refused>> {
-        let rejection =
-            Refused { status: StatusCode::NOT_FOUND, message: "findings are not available".to_owned() };
-        Box::pin(std::future::ready(Err(rejection)))
-    }
+    /// Returns the findings for all Services, as `check -A -o json` prints them.
+    fn check(&self) -> BoxFuture<'_, Result<Value, Rejection>>;
 }
 
 /// The configuration of the web UI.
@@ -94,6 +75,8 @@ pub struct Settings {
     pub title: String,
     /// The node port range, unless a NodePortRange named `kubernetes` replaces it.
     pub node_ports: NodePortRange,
+    /// The maximum sizes of slices.
+    pub slice_limits: SliceLimits,
     /// The host names under which the UI may be reached. `localhost` and IP addresses are always accepted.
     pub hosts: Vec<String>,
     /// How long the watches keep running after the last viewer has left.
@@ -104,18 +87,15 @@ pub struct Settings {
 
 /// The web UI.
 #[derive(Clone)]
-pub struct Page {
-    shared: Shared,
+pub struct WebUi {
+    shared: Arc<Shared>,
 }
 
 /// The state that all requests share.
-#[derive(Clone)]
-struct Shared(Arc<Inner>);
-
-struct Inner {
+struct Shared {
     client: Client,
-    authority: Arc<dyn Authority>,
-    explainer: Option<Arc<dyn Explainer>>,
+    authorizer: Arc<dyn Authorizer>,
+    explainer: Arc<dyn Explainer>,
     reconciles: Reconciles,
     slice_limits: SliceLimits,
     sessions: Mutex<Sessions>,
@@ -127,55 +107,35 @@ struct Inner {
     shutdown: CancellationToken,
 }
 
-impl std::ops::Deref for Shared {
-    type Target = Inner;
-
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Page {
+impl fmt::Debug for WebUi {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Page").field("about", &self.shared.settings_json).finish_non_exhaustive()
+        formatter.debug_struct("WebUi").field("settings", &self.shared.settings_json).finish_non_exhaustive()
     }
 }
 
-impl Inner {
+impl Shared {
     fn link(&self, url: &str, token: &str) -> String {
         let key = self.sessions.lock().create_link(token, Instant::now());
         format!("{url}/page/#key={key}")
     }
 }
 
-impl Page {
-    /// Creates a web UI that reads objects with `client`, authorizes viewers with `authority`, and shows the log lines in `reconciles`.
+impl WebUi {
+    /// Creates a web UI that reads objects with `client`, authorizes viewers with `authorizer`, and shows the log lines in `reconciles`.
     pub fn new(
         client: Client,
-        authority: Arc<dyn Authority>,
-        explainer: Option<Arc<dyn Explainer>>,
+        authorizer: Arc<dyn Authorizer>,
+        explainer: Arc<dyn Explainer>,
         reconciles: Reconciles,
         settings: Settings,
-    ) -> Self {
-        Self::with_slice_limits(client, authority, explainer, reconciles, settings, SliceLimits::default())
-    }
-
-    /// Like [`new`](Self::new), but also takes the controllers' limits on the number of endpoints per slice.
-    pub fn with_slice_limits(
-        client: Client,
-        authority: Arc<dyn Authority>,
-        explainer: Option<Arc<dyn Explainer>>,
-        reconciles: Reconciles,
-        settings: Settings,
-        slice_limits: SliceLimits,
     ) -> Self {
         let live = Live::new(client.clone(), settings.linger, settings.shutdown.clone());
         let sessions = Mutex::default();
-        let settings_json = settings_json(&settings, explainer.is_some());
-        let Settings { hosts, shutdown, .. } = settings;
-        let inner = Inner {
+        let settings_json = settings_json(&settings);
+        let Settings { slice_limits, hosts, shutdown, .. } = settings;
+        let shared = Shared {
             client,
-            authority,
+            authorizer,
             explainer,
             reconciles,
             slice_limits,
@@ -186,7 +146,7 @@ impl Page {
             hosts,
             shutdown,
         };
-        Self { shared: Shared(Arc::new(inner)) }
+        Self { shared: Arc::new(shared) }
     }
 
     /// Returns a single-use link that signs a browser in with `token`. The link starts with the server's `url` and does not contain the
@@ -197,17 +157,17 @@ impl Page {
 
     /// Returns the router for `/page` and all paths below it.
     pub fn router(&self) -> Router {
-        routes::router(self.shared.clone())
+        routes::router(Arc::clone(&self.shared))
     }
 }
 
 /// Returns the UI's settings for the browser, as members of a JSON object.
-fn settings_json(settings: &Settings, has_explainer: bool) -> String {
+fn settings_json(settings: &Settings) -> String {
     let ports = settings.node_ports;
     let ports = json!({"first": ports.first(), "last": ports.last(), "band": port_band(ports.size())});
     let title = Value::from(settings.title.as_str());
     let started = jiff::Timestamp::now().as_millisecond();
-    format!("\"title\":{title},\"started\":{started},\"explains\":{has_explainer},\"nodePorts\":{ports}")
+    format!("\"title\":{title},\"started\":{started},\"explains\":true,\"nodePorts\":{ports}")
 }
 
 #[cfg(test)]

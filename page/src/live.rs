@@ -81,7 +81,7 @@ impl Live {
     }
 
     async fn run_watches(self: Arc<Self>, watch_state: Arc<WatchState>) {
-        tracing::debug!("web UI opened; starting its watches");
+        tracing::debug!(target: "service_page::live", "web UI opened; starting its watches");
         let mut watches = std::pin::pin!(follow::watch_all_kinds(&self.client, &watch_state));
         loop {
             let stop_time = self.stop_time().unwrap_or_else(|| Instant::now() + self.linger);
@@ -97,7 +97,7 @@ impl Live {
                 }
             }
         }
-        tracing::debug!("web UI has no viewers; stopping its watches");
+        tracing::debug!(target: "service_page::live", "web UI has no viewers; stopping its watches");
     }
 }
 

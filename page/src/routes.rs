@@ -2,7 +2,7 @@
 //!
 //! The static files are public and contain no data. The data that they load requires authorization. All routes use GET.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use axum::{
     Router,
@@ -33,7 +33,7 @@ const SECURITY_HEADERS: &[(&str, &str)] = &[
     ("cross-origin-resource-policy", "same-origin"),
 ];
 
-pub(crate) fn router(shared: Shared) -> Router {
+pub(crate) fn router(shared: Arc<Shared>) -> Router {
     let protected = Router::new()
         .route("/page/data", get(handlers::data))
         .route("/page/events", get(handlers::events))
@@ -45,7 +45,7 @@ pub(crate) fn router(shared: Shared) -> Router {
         .route("/page/explain/{kind}/{*name}", get(handlers::explain))
         .route("/page/findings", get(handlers::findings))
         .route("/page/link", get(create_link))
-        .route_layer(middleware::from_fn_with_state(shared.clone(), authorize));
+        .route_layer(middleware::from_fn_with_state(Arc::clone(&shared), authorize));
     Router::new()
         .route("/page", get(|| async { Redirect::permanent("/page/") }))
         .route("/page/", get(|headers: HeaderMap| async move { serve_file("", &headers) }))
@@ -57,12 +57,12 @@ pub(crate) fn router(shared: Shared) -> Router {
         .route("/page/session/end", get(end_session))
         .merge(protected)
         .fallback(|| async { reject(StatusCode::NOT_FOUND, "not found") })
-        .layer(middleware::from_fn_with_state(shared.clone(), validate))
+        .layer(middleware::from_fn_with_state(Arc::clone(&shared), validate))
         .with_state(shared)
 }
 
 /// Rejects requests with a disallowed method or host, and adds the security headers to every response.
-async fn validate(State(shared): State<Shared>, request: Request, next: Next) -> Response {
+async fn validate(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let (method, uri, headers) = (request.method(), request.uri(), request.headers());
     let mut response = match request::check_target(method, uri, headers, &shared.hosts) {
         Ok(()) => next.run(request).await,
@@ -83,13 +83,12 @@ async fn validate(State(shared): State<Shared>, request: Request, next: Next) ->
 }
 
 /// Rejects cross-origin and unauthorized requests.
-async fn authorize(State(shared): State<Shared>, request: Request, next: Next) -> Response {
+async fn authorize(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     if let Err(invalid) = request::check_origin(request.headers()) {
         return reject(invalid.status(), &invalid.to_string());
     }
     let token = token(&shared, request.uri(), request.headers());
-    // `may_look` checks that the token's holder may view the web UI.
-    match shared.authority.may_look(token.as_deref()).await {
+    match shared.authorizer.authorize(token.as_deref()).await {
         Ok(()) => next.run(request).await,
         Err(rejection) => reject(rejection.status, &rejection.message),
     }
@@ -105,7 +104,7 @@ fn token(shared: &Shared, uri: &Uri, headers: &HeaderMap) -> Option<String> {
 }
 
 /// Starts a session if the request carries the key from a single-use login link, or an authorized bearer token.
-async fn begin_session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
+async fn begin_session(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap) -> Response {
     if let Err(invalid) = request::check_origin(&headers) {
         return reject(invalid.status(), &invalid.to_string());
     }
@@ -121,7 +120,7 @@ async fn begin_session(State(shared): State<Shared>, uri: Uri, headers: HeaderMa
             }
         },
         (None, Some(token)) => {
-            if let Err(rejection) = shared.authority.may_look(Some(token)).await {
+            if let Err(rejection) = shared.authorizer.authorize(Some(token)).await {
                 return reject(rejection.status, &rejection.message);
             }
             shared.sessions.lock().begin_session(token, Instant::now())
@@ -134,7 +133,7 @@ async fn begin_session(State(shared): State<Shared>, uri: Uri, headers: HeaderMa
 }
 
 /// Ends the caller's session.
-async fn end_session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
+async fn end_session(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap) -> Response {
     if let Err(invalid) = request::check_origin(&headers) {
         return reject(invalid.status(), &invalid.to_string());
     }
@@ -153,7 +152,7 @@ fn cookie_response(uri: &Uri, headers: &HeaderMap, session: Option<&str>) -> Res
 }
 
 /// Creates a link with which an authorized caller can open the web UI in a browser that has no session.
-async fn create_link(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
+async fn create_link(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap) -> Response {
     let (Some(token), Some(host)) = (token(&shared, &uri, &headers), request::host(&uri, &headers)) else {
         return reject(StatusCode::BAD_REQUEST, "a bearer token is required to create a link");
     };

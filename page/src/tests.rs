@@ -8,7 +8,7 @@ use std::{
 use axum::body::Body;
 use bytes::Bytes;
 use futures::{StreamExt as _, future, stream};
-use http::{Method, Request, Response, header};
+use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, StreamBody};
 use kube::client::Body as ClientBody;
 use rstest::rstest;
@@ -18,13 +18,26 @@ use super::*;
 
 const HOST: &str = "127.0.0.1:6443";
 
-/// An authority that accepts a single token.
+/// An authorizer that accepts a single token.
 struct OneToken;
 
-impl Authority for OneToken {
-    fn may_look<'a>(&'a self, token: Option<&'a str>) -> Later<'a, Result<(), Refused>> {
-        let rejection = Refused { status: StatusCode::UNAUTHORIZED, message: "invalid token".to_owned() };
+impl Authorizer for OneToken {
+    fn authorize<'a>(&'a self, token: Option<&'a str>) -> BoxFuture<'a, Result<(), Rejection>> {
+        let rejection = Rejection { status: StatusCode::UNAUTHORIZED, message: "invalid token".to_owned() };
         Box::pin(future::ready(if token == Some("good") { Ok(()) } else { Err(rejection) }))
+    }
+}
+
+/// An explainer that finds no object.
+struct NoObjects;
+
+impl Explainer for NoObjects {
+    fn explain<'a>(&'a self, _: &'a str, _: &'a str, _: &'a str) -> BoxFuture<'a, Result<Value, Rejection>> {
+        self.check()
+    }
+
+    fn check(&self) -> BoxFuture<'_, Result<Value, Rejection>> {
+        Box::pin(future::err(Rejection { status: StatusCode::NOT_FOUND, message: "not found".to_owned() }))
     }
 }
 
@@ -74,7 +87,7 @@ fn respond(request: &Request<ClientBody>, requests: &Arc<Requests>) -> Response<
     Response::new(Body::from(body.to_string()))
 }
 
-fn page() -> (Page, Arc<Requests>) {
+fn web_ui() -> (WebUi, Arc<Requests>) {
     let requests = Arc::new(Requests::default());
     let server_requests = Arc::clone(&requests);
     let server = service_fn(move |request: Request<ClientBody>| {
@@ -84,15 +97,21 @@ fn page() -> (Page, Arc<Requests>) {
     let settings = Settings {
         title: "a \"test\"".to_owned(),
         node_ports: NodePortRange::new(30000, 32767).unwrap(),
+        slice_limits: SliceLimits::new(100, 1000),
         hosts: vec!["services.example".to_owned()],
         linger: Duration::from_mins(1),
         shutdown: CancellationToken::new(),
     };
     let client = Client::new(server, "default");
-    (Page::new(client, Arc::new(OneToken), None, Reconciles::default(), settings), requests)
+    (WebUi::new(client, Arc::new(OneToken), Arc::new(NoObjects), Reconciles::default(), settings), requests)
 }
 
-async fn send(page: &Page, method: Method, path: &str, request_headers: &[(&str, &str)]) -> Response<Body> {
+async fn send(
+    web_ui: &WebUi,
+    method: Method,
+    path: &str,
+    request_headers: &[(&str, &str)],
+) -> Response<Body> {
     let mut request = Request::builder().method(method).uri(path);
     let has_host = request_headers.iter().any(|(name, _)| *name == "host");
     if !has_host {
@@ -101,11 +120,11 @@ async fn send(page: &Page, method: Method, path: &str, request_headers: &[(&str,
     for (name, value) in request_headers {
         request = request.header(*name, *value);
     }
-    page.router().oneshot(request.body(Body::empty()).unwrap()).await.unwrap()
+    web_ui.router().oneshot(request.body(Body::empty()).unwrap()).await.unwrap()
 }
 
-async fn get(page: &Page, path: &str, request_headers: &[(&str, &str)]) -> (u16, Value) {
-    let response = send(page, Method::GET, path, request_headers).await;
+async fn get(web_ui: &WebUi, path: &str, request_headers: &[(&str, &str)]) -> (u16, Value) {
+    let response = send(web_ui, Method::GET, path, request_headers).await;
     let code = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();
     (
@@ -161,8 +180,8 @@ async fn every_response_has_the_security_headers(
     #[case] request_headers: &[(&str, &str)],
     #[case] code: u16,
 ) {
-    let (page, _) = page();
-    let response = send(&page, method, path, request_headers).await;
+    let (web_ui, _) = web_ui();
+    let response = send(&web_ui, method, path, request_headers).await;
     assert_eq!(response.status().as_u16(), code);
     let headers = response.headers();
     let policy = headers["content-security-policy"].to_str().unwrap();
@@ -181,21 +200,21 @@ async fn every_response_has_the_security_headers(
 
 #[tokio::test]
 async fn a_file_with_a_matching_etag_is_not_sent_again() {
-    let (page, _) = page();
-    let first = send(&page, Method::GET, "/page/style.css", &[]).await;
+    let (web_ui, _) = web_ui();
+    let first = send(&web_ui, Method::GET, "/page/style.css", &[]).await;
     let tag = first.headers()["etag"].to_str().unwrap().to_owned();
-    let again = send(&page, Method::GET, "/page/style.css", &[("if-none-match", &tag)]).await;
+    let again = send(&web_ui, Method::GET, "/page/style.css", &[("if-none-match", &tag)]).await;
     assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
 }
 
 #[tokio::test]
 async fn a_link_creates_one_session_and_does_not_reveal_the_token() {
-    let (page, _) = page();
-    let (code, link) = get(&page, "/page/link", &[VALID_TOKEN]).await;
+    let (web_ui, _) = web_ui();
+    let (code, link) = get(&web_ui, "/page/link", &[VALID_TOKEN]).await;
     let link = link.as_str().unwrap().trim().to_owned();
     let key = link.strip_prefix("https://127.0.0.1:6443/page/#key=").unwrap();
     assert!(code == 200 && key.len() == 64 && !link.contains("good"), "{link}");
-    let started = send(&page, Method::GET, "/page/session", &[("page-key", key)]).await;
+    let started = send(&web_ui, Method::GET, "/page/session", &[("page-key", key)]).await;
     assert_eq!(started.status(), StatusCode::NO_CONTENT);
     let set_cookie = started.headers()[header::SET_COOKIE].to_str().unwrap();
     assert!(
@@ -204,22 +223,22 @@ async fn a_link_creates_one_session_and_does_not_reveal_the_token() {
         "{set_cookie}"
     );
     let cookie = ("cookie", set_cookie.split(';').next().unwrap());
-    assert_eq!(get(&page, "/page/data", &[cookie]).await.0, 200);
-    assert_eq!(get(&page, "/page/session", &[("page-key", key)]).await.0, 401, "the link was used");
-    let ended = send(&page, Method::GET, "/page/session/end", &[cookie]).await;
+    assert_eq!(get(&web_ui, "/page/data", &[cookie]).await.0, 200);
+    assert_eq!(get(&web_ui, "/page/session", &[("page-key", key)]).await.0, 401, "the link was used");
+    let ended = send(&web_ui, Method::GET, "/page/session/end", &[cookie]).await;
     assert!(ended.headers()[header::SET_COOKIE].to_str().unwrap().ends_with("Max-Age=0"));
-    assert_eq!(get(&page, "/page/data", &[cookie]).await.0, 401);
+    assert_eq!(get(&web_ui, "/page/data", &[cookie]).await.0, 401);
 }
 
 #[tokio::test]
 async fn a_service_and_an_object_are_shown_without_managed_fields() {
-    let (page, _) = page();
+    let (web_ui, _) = web_ui();
     let metadata = json!({"namespace": "demo", "name": "hello", "resourceVersion": "1"});
-    let (code, view) = get(&page, "/page/service/demo/hello", &[VALID_TOKEN]).await;
+    let (code, view) = get(&web_ui, "/page/service/demo/hello", &[VALID_TOKEN]).await;
     assert_eq!((code, &view["object"]["metadata"], &view["slices"]), (200, &metadata, &json!([])));
-    let (code, object) = get(&page, "/page/object/services/demo/hello", &[VALID_TOKEN]).await;
+    let (code, object) = get(&web_ui, "/page/object/services/demo/hello", &[VALID_TOKEN]).await;
     assert_eq!((code, &object["metadata"]), (200, &metadata));
-    let (code, view) = get(&page, "/page/service/demo/missing", &[VALID_TOKEN]).await;
+    let (code, view) = get(&web_ui, "/page/service/demo/missing", &[VALID_TOKEN]).await;
     assert_eq!((code, &view["object"]), (200, &Value::Null));
 }
 
@@ -236,12 +255,12 @@ async fn read_events_until(body: &mut Body, until: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
-    let (page, requests) = page();
+    let (web_ui, requests) = web_ui();
     assert_eq!(requests.lists.load(Relaxed), 0, "there is no viewer");
-    let mut viewer = send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.into_body();
+    let mut viewer = send(&web_ui, Method::GET, "/page/events", &[VALID_TOKEN]).await.into_body();
     assert!(read_events_until(&mut viewer, "begin").await.starts_with("event: anew"));
     read_events_until(&mut viewer, "too many changes").await;
-    let (_, all) = get(&page, "/page/data", &[VALID_TOKEN]).await;
+    let (_, all) = get(&web_ui, "/page/data", &[VALID_TOKEN]).await;
     assert_eq!(all["rows"]["services"][0]["name"], "hello");
     assert_eq!(all["kinds"]["services"]["state"], "current");
     assert_eq!(all["kinds"]["nodeports"]["state"], "absent");
@@ -254,43 +273,43 @@ async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
     );
     drop(viewer);
     tokio::time::sleep(Duration::from_secs(50)).await;
-    get(&page, "/page/data", &[VALID_TOKEN]).await;
+    get(&web_ui, "/page/data", &[VALID_TOKEN]).await;
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert_eq!(requests.lists.load(Relaxed), 1, "a request keeps the watches running");
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(requests.watches.load(Relaxed), 0, "the last viewer has left");
-    get(&page, "/page/data", &[VALID_TOKEN]).await;
+    get(&web_ui, "/page/data", &[VALID_TOKEN]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(requests.lists.load(Relaxed), 2, "the watches start again");
 }
 
 #[tokio::test]
 async fn log_lines_are_pushed_to_viewers() {
-    let (page, _) = page();
-    let mut viewer = send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.into_body();
+    let (web_ui, _) = web_ui();
+    let mut viewer = send(&web_ui, Method::GET, "/page/events", &[VALID_TOKEN]).await.into_body();
     read_events_until(&mut viewer, "begin").await;
     let fields = |writes: u64| serde_json::Map::from_iter([("writes".to_owned(), Value::from(writes))]);
-    page.shared.reconciles.record(1, "INFO", fields(1));
-    page.shared.reconciles.record(2, "INFO", fields(2));
+    web_ui.shared.reconciles.record(1, "INFO", fields(1));
+    web_ui.shared.reconciles.record(2, "INFO", fields(2));
     let pushed = read_events_until(&mut viewer, "\"writes\":2").await;
     assert!(pushed.contains("event: reconciles") && pushed.contains("\"writes\":1"), "{pushed}");
-    let (_, lines) = get(&page, "/page/reconciles?after=1", &[VALID_TOKEN]).await;
+    let (_, lines) = get(&web_ui, "/page/reconciles?after=1", &[VALID_TOKEN]).await;
     assert_eq!(lines, json!([{"n": 2, "at": 2, "level": "INFO", "fields": {"writes": 2}}]));
-    let (_, lines) = get(&page, "/page/reconciles?through=1", &[VALID_TOKEN]).await;
+    let (_, lines) = get(&web_ui, "/page/reconciles?through=1", &[VALID_TOKEN]).await;
     assert_eq!(lines, json!([{"n": 1, "at": 1, "level": "INFO", "fields": {"writes": 1}}]));
 }
 
 #[tokio::test]
 async fn viewers_over_the_limit_are_rejected() {
-    let (page, _) = page();
+    let (web_ui, _) = web_ui();
     let mut viewers = Vec::new();
     for _ in 0..live::MAX_VIEWERS {
-        viewers.push(send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await);
+        viewers.push(send(&web_ui, Method::GET, "/page/events", &[VALID_TOKEN]).await);
     }
     assert_eq!(
-        send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.status(),
+        send(&web_ui, Method::GET, "/page/events", &[VALID_TOKEN]).await.status(),
         StatusCode::SERVICE_UNAVAILABLE
     );
     viewers.pop();
-    assert_eq!(send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.status(), StatusCode::OK);
+    assert_eq!(send(&web_ui, Method::GET, "/page/events", &[VALID_TOKEN]).await.status(), StatusCode::OK);
 }

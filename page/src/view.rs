@@ -33,12 +33,6 @@ impl SliceLimits {
     }
 }
 
-impl Default for SliceLimits {
-    fn default() -> Self {
-        Self::new(100, API_LIMIT)
-    }
-}
-
 /// A Service and its slices.
 #[derive(Debug, Serialize)]
 pub(crate) struct ServiceView {

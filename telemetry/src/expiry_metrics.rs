@@ -35,7 +35,7 @@ pub(crate) fn encode(encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
 #[cfg(test)]
 mod tests {
     use prometheus_client::registry::Registry;
-    use service_controllers_runtime::report::metrics::exposition;
+    use service_client::metrics::exposition;
     use service_tls::{
         Validity,
         expiry::{Credential, Monitor, Renewal, Usage},

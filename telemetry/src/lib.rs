@@ -11,10 +11,8 @@ pub mod args;
 mod expiry_metrics;
 pub mod levels;
 mod lines;
-pub mod logfmt;
+mod logfmt;
 pub mod otlp;
 pub mod process_metrics;
 mod text_fields;
 pub mod trace;
-
-pub use service_history::logs;

@@ -1,7 +1,7 @@
 //! Captures the log lines about reconciles, allocations and leader election for the web UI, regardless of the log level.
 
 use serde_json::{Map, Value};
-use service_page::Reconciles;
+use service_web_ui::Reconciles;
 use tracing::{
     Event, Level, Metadata, Subscriber,
     field::{Field, Visit},

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-pub use service_history::logfmt::{pair, quoted, unquoted};
+use service_history::logfmt::{pair, quoted};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::field::RecordFields;
@@ -13,7 +13,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 /// Formats events and fields as logfmt.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Logfmt;
+pub(crate) struct Logfmt;
 
 impl<S, N> FormatEvent<S, N> for Logfmt
 where

@@ -95,7 +95,7 @@ impl Collector for ProcessMetrics {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use prometheus_client::registry::Registry;
-    use service_controllers_runtime::report::metrics::exposition;
+    use service_client::metrics::exposition;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use service_controllers_runtime::controller::{Controller, ControllerId};
-use service_page::Reconciles;
+use service_controllers_runtime::controller::Controller;
+use service_web_ui::Reconciles;
 use tracing_subscriber::{
     EnvFilter, Layer as _, Registry,
     filter::ParseError,
@@ -16,7 +16,7 @@ use tracing_subscriber::{
 };
 
 use crate::args::{LogFormat, LoggingArgs};
-use crate::levels::{AllLevels, Level, Levels};
+use crate::levels::Levels;
 use crate::lines;
 use crate::logfmt::Logfmt;
 use crate::text_fields::TextFields;
@@ -42,12 +42,12 @@ pub struct Verbosity(Option<Arc<Inner>>);
 #[derive(Debug)]
 struct Inner {
     handle: Handle<EnvFilter, Registry>,
-    levels: Mutex<AllLevels>,
+    levels: Mutex<Levels>,
 }
 
 /// Why the log level cannot be changed.
 #[derive(Debug, thiserror::Error)]
-pub enum VerbosityError {
+pub(crate) enum VerbosityError {
     /// Logging has not been set up.
     #[error("logging is not initialised")]
     NoLog,
@@ -58,20 +58,12 @@ pub enum VerbosityError {
 
 impl Verbosity {
     /// Sets the level of the process, as `--v` does. Controllers with a level of their own keep it.
-    pub fn set(&self, verbosity: u8) -> Result<(), VerbosityError> {
+    pub(crate) fn set(&self, verbosity: u8) -> Result<(), VerbosityError> {
         self.change(|levels| levels.global = verbosity)
     }
 
     /// Gives a controller a level of its own, or removes that level if `level` is `None`.
-    pub fn set_for(&self, controller: Controller, level: Option<u8>) -> Result<(), VerbosityError> {
-        self.set_level(controller.into(), level)
-    }
-
-    pub(crate) fn set_level(
-        &self,
-        controller: ControllerId,
-        level: Option<u8>,
-    ) -> Result<(), VerbosityError> {
+    pub(crate) fn set_level(&self, controller: Controller, level: Option<u8>) -> Result<(), VerbosityError> {
         self.change(|levels| match level {
             Some(level) => {
                 levels.by_controller.insert(controller, level);
@@ -82,20 +74,11 @@ impl Verbosity {
         })
     }
 
-    /// The current levels. Controllers that were added after the first release are omitted.
-    #[must_use]
-    pub fn levels(&self) -> Levels {
-        let AllLevels { global, by_controller } = self.all_levels();
-        let first_release_levels =
-            by_controller.into_iter().filter_map(|(controller, level)| Some((controller.original()?, level)));
-        Levels { all: global, of: first_release_levels.collect() }
-    }
-
-    pub(crate) fn all_levels(&self) -> AllLevels {
+    pub(crate) fn levels(&self) -> Levels {
         self.0.as_ref().map(|inner| inner.levels.lock().clone()).unwrap_or_default()
     }
 
-    fn change(&self, change: impl FnOnce(&mut AllLevels)) -> Result<(), VerbosityError> {
+    fn change(&self, change: impl FnOnce(&mut Levels)) -> Result<(), VerbosityError> {
         let inner = self.0.as_ref().ok_or(VerbosityError::NoLog)?;
         let mut levels = inner.levels.lock();
         let mut changed = levels.clone();
@@ -109,22 +92,8 @@ impl Verbosity {
 /// Starts logging to standard error. With `quiet`, level 0 logs only problems. `page` is the web UI's buffer, which receives the lines
 /// about reconciles regardless of the log level.
 pub fn start(logging: &LoggingArgs, quiet: bool, page: Option<&Reconciles>) -> Result<Verbosity, TraceError> {
-    start_with(logging, &[], quiet, page)
-}
-
-/// Like [`start`], but also applies `extra_levels`. This is needed for controllers that were added after the first release, because
-/// `logging` cannot hold their levels.
-pub fn start_with(
-    logging: &LoggingArgs,
-    extra_levels: &[Level],
-    quiet: bool,
-    page: Option<&Reconciles>,
-) -> Result<Verbosity, TraceError> {
-    let first_release_levels = logging.vmodule.iter().map(|entry| (entry.controller.into(), entry.level));
-    let by_controller = first_release_levels
-        .chain(extra_levels.iter().map(|entry| (entry.controller, entry.level)))
-        .collect();
-    let levels = AllLevels { global: logging.verbosity, by_controller };
+    let by_controller = logging.vmodule.iter().map(|entry| (entry.controller, entry.level)).collect();
+    let levels = Levels { global: logging.verbosity, by_controller };
     let filter = match std::env::var(FILTER_VARIABLE) {
         Ok(text) => EnvFilter::try_new(text)?,
         Err(_) => EnvFilter::try_new(levels.filter(quiet))?,

@@ -73,19 +73,19 @@ pub enum TlsError {
     },
     /// A certificate cannot be generated.
     #[error("certificate: {0}")]
-    Make(#[from] rcgen::Error),
+    Generate(#[from] rcgen::Error),
     /// rustls rejects the generated certificate or the configuration.
     #[error("TLS: {0}")]
     Rustls(#[from] rustls::Error),
 }
 
 /// The CA that signs the server's certificate.
-pub struct Authority {
+pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Generates a new CA that exists only in memory.
     pub fn generate() -> Result<Self, TlsError> {
         let key = KeyPair::generate()?;
@@ -197,15 +197,15 @@ mod tests {
     #[test]
     fn the_ca_survives_a_restart() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Authority::load_or_generate(dir.path()).unwrap();
-        let second = Authority::load_or_generate(dir.path()).unwrap();
+        let first = CertificateAuthority::load_or_generate(dir.path()).unwrap();
+        let second = CertificateAuthority::load_or_generate(dir.path()).unwrap();
         assert_eq!(first.pem(), second.pem());
         second.server_config(&["127.0.0.1".parse().unwrap()]).unwrap();
     }
 
     #[test]
     fn generated_certificates_are_valid_at_any_date() {
-        let authority = Authority::generate().unwrap();
+        let authority = CertificateAuthority::generate().unwrap();
         let (mut chain, _) = authority.certificate(&[]).unwrap();
         chain.push(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap());
         for certificate in chain {
@@ -219,17 +219,17 @@ mod tests {
     #[test]
     fn a_ca_without_its_key_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        Authority::load_or_generate(dir.path()).unwrap();
+        CertificateAuthority::load_or_generate(dir.path()).unwrap();
         fs::remove_file(dir.path().join("ca.key")).unwrap();
-        let error = Authority::load_or_generate(dir.path()).err().unwrap();
+        let error = CertificateAuthority::load_or_generate(dir.path()).err().unwrap();
         assert!(error.to_string().contains("ca.key is missing"), "{error}");
     }
 
     #[test]
     fn a_damaged_ca_certificate_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let intact = Authority::load_or_generate(dir.path()).unwrap().pem().to_owned();
-        let other = Authority::generate().unwrap().pem().to_owned();
+        let intact = CertificateAuthority::load_or_generate(dir.path()).unwrap().pem().to_owned();
+        let other = CertificateAuthority::generate().unwrap().pem().to_owned();
         let mut zeroed = intact.clone().into_bytes();
         zeroed[200..264].fill(0);
         for (damaged, expected) in [
@@ -238,7 +238,7 @@ mod tests {
             (other.as_bytes(), "ca.crt is not the certificate of ca.key"),
         ] {
             fs::write(dir.path().join("ca.crt"), damaged).unwrap();
-            let error = Authority::load_or_generate(dir.path()).err().unwrap();
+            let error = CertificateAuthority::load_or_generate(dir.path()).err().unwrap();
             assert!(error.to_string().contains(expected), "{error}");
         }
     }

@@ -8,7 +8,6 @@ const VERSION_TAG: u8 = 0xa0;
 
 /// The period in which a certificate or a token is valid. Both ends are included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Validity {
     /// The start of the period.
     pub not_before: Timestamp,
@@ -30,7 +29,7 @@ impl Validity {
     /// Reads the validity period of a certificate in DER. rustls is not used for this, because it does not expose the period. It also
     /// cannot parse X.509 version 1 certificates, which API servers accept.
     #[must_use]
-    pub fn of_certificate(der: &[u8]) -> Option<Self> {
+    pub(crate) fn of_certificate(der: &[u8]) -> Option<Self> {
         let signed_part = fields(fields(der)?.first()?)?;
         let has_version = signed_part.first()?.starts_with(&[VERSION_TAG]);
         // The serial number, the signature algorithm and the issuer come first (RFC 5280, section 4.1).

@@ -110,11 +110,6 @@ impl Finding {
         }
     }
 
-    /// An earlier name of [`Self::repair_message`], kept for compatibility.
-    pub fn told_repairing(&self) -> String {
-        self.repair_message()
-    }
-
     /// The Service that gets the Event, or `None` for a leaked address, whose Service may no longer exist.
     pub fn service(&self) -> Option<&ServiceKey> {
         match self {

@@ -59,9 +59,6 @@ impl Claim {
     }
 }
 
-/// An earlier name of [`AddressRecord`], kept for compatibility.
-pub use self::AddressRecord as Holding;
-
 /// The content of one IPAddress object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressRecord {

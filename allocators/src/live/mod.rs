@@ -23,9 +23,6 @@ use crate::port::references::PortReferences;
 use crate::prefix::PrefixError;
 use crate::service_key::ServiceKey;
 
-/// An earlier name of [`AllocationTracker`], kept for compatibility.
-pub use self::AllocationTracker as LiveLedger;
-
 /// Keeps [`Allocations`] and [`Pools`] in step with a cluster's objects.
 ///
 /// Pass in each event of the watches. Events of different kinds may arrive in any order.

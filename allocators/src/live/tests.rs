@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::*;
 use crate::plan::Source;
-use crate::pools::{Kind, Share, SinglePoolChooser};
+use crate::pools::{Chooser, Kind};
 use crate::{Family, PortSharing};
 
 fn tracker() -> AllocationTracker {
@@ -87,10 +87,9 @@ fn set_pool_restores_cool_downs_from_the_status_of_the_pool() {
     after.set_pool(&pool);
     let is_withheld = |tracker: &AllocationTracker, value: Value, key: &ServiceKey, now| {
         let mut rng = rand::rng();
-        let id = tracker.pools.names().next().map(|(id, _)| id);
-        let (share, service) = (Share::WHOLE, key.clone());
-        let chooser =
-            SinglePoolChooser { pools: &tracker.pools, pool: id, service, share, now, rng: &mut rng };
+        let service = json!({"metadata": {"namespace": key.namespace(), "name": key.name()}});
+        let service = serde_json::from_value(service).unwrap();
+        let chooser = Chooser::new(&tracker.pools, &service, &BTreeMap::new(), now, &mut rng);
         match value {
             Value::Address(address) => Source::admit_address(&chooser, address).is_err(),
             Value::Port(port) => Source::admit_port(&chooser, port).is_err(),

@@ -7,7 +7,7 @@ use service_api::errors::invalid;
 use service_api::service::{cluster_ips, families, is_headless, needs_cluster_ip, stored_cluster_ips};
 
 use super::{Allocations, PlanMode, Source};
-use crate::error::{AddressError, PlanError};
+use crate::error::{AddressError, ChoiceError, FailureCause, PlanError};
 use crate::families::is_unchanged_prefer_dual_stack;
 use crate::prefix::Family;
 use crate::spec;
@@ -128,10 +128,10 @@ impl<S: Source> AddressPlanner<'_, S> {
         let ledger = &self.allocations.addresses;
         let chosen = match self.mode {
             PlanMode::Allocate => self.source.choose_address(ledger, family),
-            PlanMode::DryRun => ledger.placeholder(family),
+            PlanMode::DryRun => ledger.placeholder(family).map_err(ChoiceError::from),
             PlanMode::RequestsOnly => return Ok(None),
         };
-        chosen.map(Some).map_err(|error| self.exhaustion_error(family, &error))
+        chosen.map(Some).map_err(|error| self.exhaustion_error(family, error))
     }
 
     /// The validation error for a requested address, which is one of `ips`.
@@ -147,13 +147,17 @@ impl<S: Source> AddressPlanner<'_, S> {
     }
 
     /// The error to return when no address could be chosen. It says how full the ranges are.
-    fn exhaustion_error(&self, family: Family, error: &AddressError) -> PlanError {
-        let cause = self.source.failure().unwrap_or_else(|| match error {
+    fn exhaustion_error(&self, family: Family, error: ChoiceError<AddressError>) -> PlanError {
+        let ChoiceError { cause, details } = error;
+        let details = details.unwrap_or_else(|| match cause {
             AddressError::Full => {
-                format!("{error}{}", self.allocations.addresses.describe_exhaustion(family))
+                format!("{cause}{}", self.allocations.addresses.describe_exhaustion(family))
             }
-            _ => error.to_string(),
+            _ => cause.to_string(),
         });
-        PlanError::Internal(format!("failed to allocate a serviceIP for Service {:?}: {cause}", self.service))
+        PlanError::Internal {
+            message: format!("failed to allocate a serviceIP for Service {:?}: {details}", self.service),
+            cause: FailureCause::Address(family, cause),
+        }
     }
 }

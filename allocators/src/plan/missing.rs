@@ -14,7 +14,7 @@ use super::addresses::AddressPlanner;
 use super::port_claims::PortClaims;
 use super::ports::{add_health_check, health_check_port, node_port, protocol_of};
 use super::{Allocations, PlanMode, Source};
-use crate::error::{AddressError, PlanError};
+use crate::error::{AddressError, ChoiceError, PlanError};
 use crate::ip::AddressLedger;
 use crate::port::{PortError, PortLedger, Protocols};
 use crate::prefix::Family;
@@ -23,7 +23,7 @@ use crate::{families, spec};
 /// Values that are allocated to a Service but are not in its spec, for example because the controller exited between
 /// creating their IPAddress or NodePort objects and writing the Service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TakenBefore {
+pub struct PriorAllocations {
     /// Cluster IPs.
     pub addresses: Vec<IpAddr>,
     /// Node ports. They are assigned in order to the entries of `spec.ports` that lack a node port, so an entry may get a node port that
@@ -32,7 +32,6 @@ pub struct TakenBefore {
     /// Health check node ports.
     pub health_checks: Vec<u16>,
 }
-pub use TakenBefore as PriorAllocations;
 
 impl Allocations {
     /// Checks the values that `new` requests, and fills in its IP families. `old` is the stored Service, or `None` for a create.
@@ -146,23 +145,23 @@ struct Reusing<'a, S> {
 
 #[deny(clippy::missing_trait_methods)]
 impl<S: Source> Source for Reusing<'_, S> {
-    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
+    fn choose_address(
+        &mut self,
+        ledger: &AddressLedger,
+        family: Family,
+    ) -> Result<IpAddr, ChoiceError<AddressError>> {
         let reused = self.reusable.addresses.iter().copied().find(|&address| {
             Family::of(address) == family && ledger.is_usable(address) && self.admit_address(address).is_ok()
         });
         reused.map_or_else(|| self.fallback.choose_address(ledger, family), Ok)
     }
 
-    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
-        self.choose_port_for(None, ledger, except)
-    }
-
-    fn choose_port_for(
+    fn choose_port(
         &mut self,
         target: Option<&ServicePort>,
         ledger: &PortLedger,
         except: &[u16],
-    ) -> Result<u16, PortError> {
+    ) -> Result<u16, ChoiceError<PortError>> {
         let candidates = if target.is_some() { &self.reusable.ports } else { &self.reusable.health_checks };
         let reused = candidates.iter().copied().find(|&port| {
             except.binary_search(&port).is_err()
@@ -170,7 +169,7 @@ impl<S: Source> Source for Reusing<'_, S> {
                 && self.admit_port(port).is_ok()
                 && self.suits_port(target, port)
         });
-        reused.map_or_else(|| self.fallback.choose_port_for(target, ledger, except), Ok)
+        reused.map_or_else(|| self.fallback.choose_port(target, ledger, except), Ok)
     }
 
     fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
@@ -179,10 +178,6 @@ impl<S: Source> Source for Reusing<'_, S> {
 
     fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
         self.fallback.tied_node_port(port)
-    }
-
-    fn failure(&self) -> Option<String> {
-        self.fallback.failure()
     }
 
     fn checks_requests(&self) -> bool {

@@ -36,9 +36,7 @@ use crate::service_key::ServiceKey;
 use crate::spec;
 use crate::value::Value;
 
-/// An earlier name of [`Allocations`], kept for compatibility.
-pub use self::Allocations as Ledger;
-pub use missing::{PriorAllocations, TakenBefore};
+pub use missing::PriorAllocations;
 pub use source::{Source, WholeRanges};
 
 /// The options of a plan.

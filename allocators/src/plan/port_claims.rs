@@ -10,7 +10,7 @@ use service_api::errors::invalid;
 use service_api::service::ports;
 
 use super::{PlanMode, Source};
-use crate::error::PlanError;
+use crate::error::{ChoiceError, FailureCause, PlanError};
 use crate::port::{PortError, PortLedger, PortSharing, Protocols};
 use crate::service_key::ServiceKey;
 
@@ -143,7 +143,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
     ) -> Result<Option<i32>, PlanError> {
         let number = match self.mode {
             PlanMode::Allocate => {
-                self.choose_free_port(target).map_err(|error| self.exhaustion_error(target, &error))?.into()
+                self.choose_free_port(target).map_err(|error| self.exhaustion_error(target, error))?.into()
             }
             PlanMode::DryRun => self.next_placeholder(),
             PlanMode::RequestsOnly => return Ok(None),
@@ -152,9 +152,9 @@ impl<'a, S: Source> PortClaims<'a, S> {
         Ok(Some(number))
     }
 
-    fn choose_free_port(&mut self, target: Option<&ServicePort>) -> Result<u16, PortError> {
-        let port = match self.source.choose_port_for(target, self.ledger, &self.in_use) {
-            Err(PortError::Full) => self.released_port(target).ok_or(PortError::Full)?,
+    fn choose_free_port(&mut self, target: Option<&ServicePort>) -> Result<u16, ChoiceError<PortError>> {
+        let port = match self.source.choose_port(target, self.ledger, &self.in_use) {
+            Err(error) if error.cause == PortError::Full => self.released_port(target).ok_or(error)?,
             chosen => chosen?,
         };
         if let Err(position) = self.in_use.binary_search(&port) {
@@ -202,15 +202,19 @@ impl<'a, S: Source> PortClaims<'a, S> {
     }
 
     /// The error to return when no node port could be chosen. It starts with upstream's text, and then says how full the ranges are.
-    fn exhaustion_error(&self, target: Option<&ServicePort>, error: &PortError) -> PlanError {
+    fn exhaustion_error(&self, target: Option<&ServicePort>, error: ChoiceError<PortError>) -> PlanError {
+        let ChoiceError { cause, details } = error;
         let wanted = if target.is_some() { "nodePort" } else { "HealthCheck NodePort 0" };
-        let cause = self.source.failure().unwrap_or_else(|| match error {
+        let details = details.unwrap_or_else(|| match cause {
             PortError::Full => {
-                format!("{error}{}{}", self.ledger.describe_exhaustion(), self.describe_free_ports())
+                format!("{cause}{}{}", self.ledger.describe_exhaustion(), self.describe_free_ports())
             }
-            _ => error.to_string(),
+            _ => cause.to_string(),
         });
-        PlanError::Internal(format!("failed to allocate a {wanted}: {cause}"))
+        PlanError::Internal {
+            message: format!("failed to allocate a {wanted}: {details}"),
+            cause: FailureCause::Port(cause),
+        }
     }
 
     /// Explains why the unallocated ports could not be chosen: this plan uses them, or they are allocated only on request (`StaticOnly`).

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::ServicePort;
 use rand::Rng;
 
-use crate::error::AddressError;
+use crate::error::{AddressError, ChoiceError};
 use crate::ip::AddressLedger;
 use crate::port::{PortError, PortLedger};
 use crate::prefix::Family;
@@ -20,49 +20,38 @@ pub trait Source {
     ///
     /// # Errors
     /// If no free value is left for this Service.
-    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError>;
+    fn choose_address(
+        &mut self,
+        ledger: &AddressLedger,
+        family: Family,
+    ) -> Result<IpAddr, ChoiceError<AddressError>>;
 
-    /// Chooses a free port. It skips the ports in `except`, which must be in ascending order.
-    ///
-    /// If the source overrides [`Self::choose_port_for`], this method applies the source's rules for the health check node port.
-    ///
-    /// # Errors
-    /// If no free value is left for this Service.
-    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError>;
-
-    /// Like [`Self::choose_port`], but for one port of the Service, or for its health check if `port` is `None`.
+    /// Chooses a node port for one port of the Service, or for its health check if `port` is `None`. It skips the ports in `except`, which
+    /// must be in ascending order.
     ///
     /// The result need not be free. It may be a node port that an update would otherwise release. It may also be in `except`, if the
     /// Service uses that node port only for other protocols.
     ///
     /// # Errors
     /// If no free value is left for this Service.
-    fn choose_port_for(
+    fn choose_port(
         &mut self,
         port: Option<&ServicePort>,
         ledger: &PortLedger,
         except: &[u16],
-    ) -> Result<u16, PortError> {
-        let _ = port;
-        self.choose_port(ledger, except)
-    }
+    ) -> Result<u16, ChoiceError<PortError>>;
 
     /// Whether the planner may reuse a node port of the Service for `port`, or for the health check if `port` is `None`, instead of
-    /// getting one from [`Self::choose_port_for`].
+    /// getting one from [`Self::choose_port`].
     fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
         let _ = (port, node_port);
         true
     }
 
-    /// The node port that is set aside for `port` itself. The planner then asks [`Self::choose_port_for`], instead of sharing the node
+    /// The node port that is set aside for `port` itself. The planner then asks [`Self::choose_port`], instead of sharing the node
     /// port of another protocol.
     fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
         let _ = port;
-        None
-    }
-
-    /// Why the last choice failed, if the source has more details than the error that it returned.
-    fn failure(&self) -> Option<String> {
         None
     }
 
@@ -97,11 +86,20 @@ pub trait Source {
 pub struct WholeRanges<'r, R>(pub &'r mut R);
 
 impl<R: Rng> Source for WholeRanges<'_, R> {
-    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
-        ledger.choose(family, self.0)
+    fn choose_address(
+        &mut self,
+        ledger: &AddressLedger,
+        family: Family,
+    ) -> Result<IpAddr, ChoiceError<AddressError>> {
+        Ok(ledger.choose(family, self.0)?)
     }
 
-    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
-        ledger.choose(except, self.0)
+    fn choose_port(
+        &mut self,
+        _: Option<&ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, ChoiceError<PortError>> {
+        Ok(ledger.choose(except, self.0)?)
     }
 }

@@ -19,15 +19,6 @@ pub(super) fn unusable_reservation_message(value: Value, owner: &ServiceKey) -> 
 }
 
 impl Pools {
-    /// A warning for each value that is reserved for the Service but cannot be allocated. For all reasons why a reservation can be
-    /// unused, see [`super::Policy::unused_reservations`].
-    pub fn unusable_reservations(&self, service: &ServiceKey, allocations: &Allocations) -> Vec<String> {
-        self.reserved_values(service)
-            .filter(|value| !is_usable(*value, allocations))
-            .map(|value| unusable_reservation_message(value, service))
-            .collect()
-    }
-
     /// Finds the pool ranges and reservations that lie outside the cluster's usable ranges, and returns a configuration error for each.
     pub fn outside(&self, allocations: &Allocations) -> Vec<PoolFault> {
         // Without any ServiceCIDR the address ranges are unknown, not empty.

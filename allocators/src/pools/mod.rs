@@ -38,7 +38,6 @@ mod ports;
 mod reservations;
 mod segments;
 mod share;
-mod single_pool;
 mod state;
 mod status;
 mod tied;
@@ -48,7 +47,6 @@ mod users;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use k8s_openapi::api::core::v1::Service;
 use service_api::crds::{Fallback, ServicePool};
 
 use crate::service_key::ServiceKey;
@@ -72,9 +70,6 @@ pub use origin::{Origin, Scope};
 pub use policy::{Membership, Policy, Violation, is_system_service, values_of};
 pub use reservations::{UnusedCause, UnusedReservation};
 pub use share::{Share, ShareError};
-pub use single_pool::SinglePoolChooser;
-/// An earlier name of [`SinglePoolChooser`], kept for compatibility.
-pub use single_pool::SinglePoolChooser as Steered;
 pub use tied::{ReservedPort, have_same_rules};
 pub use usage::{Level, PoolUsage};
 pub use users::PoolUsers;
@@ -183,13 +178,6 @@ impl Pools {
         self.ids().map(|id| (id, self.name(id)))
     }
 
-    /// The first pool that selects `service`. [`Self::membership`] returns the Service's pool for each kind of value.
-    pub fn find(&self, service: &Service, namespace: &BTreeMap<String, String>) -> Option<PoolId> {
-        let no_labels = BTreeMap::new();
-        let labels = service.metadata.labels.as_ref().unwrap_or(&no_labels);
-        self.ids().find(|id| self.definition(*id).selects(labels, namespace))
-    }
-
     /// Whether the pools limit which values of this kind a Service can get. `pool` is the pool that selects the Service, if any.
     ///
     /// They do if `pool` has values of this kind, or if any pool can withhold such values. A pool can withhold values if it is exclusive,
@@ -199,11 +187,6 @@ impl Pools {
         pool.is_some_and(|id| self.definition(id).has(kind))
             || self.definitions.iter().any(can_withhold)
             || keys_of_kind(&self.reserved, kind).next().is_some()
-    }
-
-    /// An earlier name of [`Self::restricts`], kept for compatibility.
-    pub fn steers(&self, pool: Option<PoolId>, _service: &ServiceKey, kind: Kind) -> bool {
-        self.restricts(pool, kind)
     }
 
     /// Whether any pool selects Services by the labels of their namespace.

@@ -53,15 +53,6 @@ pub(super) struct Selection {
     pools: SmallVec<[PoolId; 4]>,
 }
 
-impl Selection {
-    /// `selecting` lists the pools that select the Service, in order of precedence.
-    pub(super) fn of(pools: &Pools, selecting: impl IntoIterator<Item = PoolId>) -> Self {
-        let selecting: SmallVec<_> = selecting.into_iter().collect();
-        let first_with = |kind| selecting.iter().copied().find(|id| pools.definition(*id).has(kind));
-        Self { membership: Membership(Kind::ALL.map(first_with)), pools: selecting }
-    }
-}
-
 impl Pools {
     /// The pools of a Service with the labels `service`, in a namespace with the labels `namespace`.
     pub fn membership(&self, service: &Labels, namespace: &Labels) -> Membership {
@@ -75,7 +66,10 @@ impl Pools {
     pub(super) fn selection(&self, service: Option<&Labels>, namespace: &Labels) -> Selection {
         let no_labels = Labels::new();
         let service = service.unwrap_or(&no_labels);
-        Selection::of(self, self.ids().filter(|id| self.definition(*id).selects(service, namespace)))
+        let pools: SmallVec<_> =
+            self.ids().filter(|id| self.definition(*id).selects(service, namespace)).collect();
+        let first_with = |kind| pools.iter().copied().find(|id| self.definition(*id).has(kind));
+        Selection { membership: Membership(Kind::ALL.map(first_with)), pools }
     }
 
     /// Checks that a Service may request this value. A system Service may request any value.

@@ -25,7 +25,7 @@ pub(super) enum Fit {
 }
 
 /// The ports of the Service being planned. In the methods, `target` is the port that needs a node port, or `None` for the health check.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ServicePorts {
     pub(super) planned: Vec<ServicePort>,
     /// For an update, the node ports of the stored Service.
@@ -122,8 +122,6 @@ impl ServicePorts {
     /// Rates a node port that was released by an earlier request.
     pub(super) fn fit_of_released(&self, target: Option<&ServicePort>, port_use: &PortUse) -> Fit {
         match port_use {
-            // `SinglePoolChooser` does not know the Service's ports.
-            _ if self.planned.is_empty() => Fit::SamePosition,
             PortUse::Unknown => Fit::SamePosition,
             PortUse::HealthCheck if target.is_none() => Fit::SameName,
             PortUse::HealthCheck => Fit::Unrelated,

@@ -18,19 +18,9 @@ impl Pools {
         self.update_availability(kind, key, true);
     }
 
-    /// An earlier name of [`Self::mark_allocated`], kept for compatibility.
-    pub fn take(&mut self, value: Value) {
-        self.mark_allocated(value);
-    }
-
     /// Records that the value was released at `now`, by `owner` if that is known.
     pub fn mark_released(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
         self.record_release(value, Release::new(owner.cloned(), now));
-    }
-
-    /// An earlier name of [`Self::mark_released`], kept for compatibility.
-    pub fn give_back(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
-        self.mark_released(value, owner, now);
     }
 
     /// Records a release, and starts the cool-down if a pool that lists the value has a cool-down period.

@@ -5,8 +5,7 @@
 use std::cmp::Reverse;
 
 use service_api::crds::ServicePool;
-use service_api::crds::cooling::CoolingPort;
-use service_api::crds::servicepool::CoolingValue;
+use service_api::crds::servicepool::{CoolingPort, CoolingValue};
 
 use super::cooling::{PortUse, Release};
 use super::{Key, Kind, Pools, Seconds, Value};

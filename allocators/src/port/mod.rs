@@ -172,11 +172,6 @@ impl PortLedger {
         self.space.remove_range(name);
     }
 
-    /// The first range from which ports may be allocated, or upstream's default range if there is no such range.
-    pub fn range(&self) -> NodePortRange {
-        self.space.usable_ranges().first().copied().unwrap_or_default()
-    }
-
     /// The distinct ranges from which ports may be allocated.
     pub fn ranges(&self) -> PortRanges {
         PortRanges(self.space.usable_ranges())

@@ -32,7 +32,8 @@ fn owner(name: &str) -> ServiceKey {
 #[case("1-65535", 128)]
 fn choose_exhausts_the_upper_band_first(#[case] range: &str, #[case] band: u16) {
     let mut ledger = ledger(range);
-    let (first, size) = (ledger.range().first(), ledger.range().size());
+    let range = ledger.ranges().0[0];
+    let (first, size) = (range.first(), range.size());
     assert_eq!((ledger.allocated(), ledger.available()), (0, u64::from(size)));
     let mut rng = StdRng::seed_from_u64(3);
     for step in 0..size {

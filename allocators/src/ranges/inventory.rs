@@ -12,8 +12,8 @@ use service_api::service::spec_of;
 
 use super::output::Namespaced;
 use super::{
-    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
-    Report, ReportOptions, TruncatedList, overlap,
+    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, Report,
+    ReportOptions, TruncatedList, overlap, preview,
 };
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
@@ -82,7 +82,8 @@ impl<'a> Inventory<'a> {
         &self.allocations
     }
 
-    /// See [`super::violations`].
+    /// Lists each value that breaks the rules of a pool, a reservation or an excluded range at `now`, together with its Service. A value
+    /// outside the Service's pool is listed even if the pool allows that fallback.
     pub fn violations(&self, namespaces: &[Namespace], now: Seconds) -> Vec<(ServiceKey, Violation)> {
         let Self { objects, options, allocations, .. } = self;
         let policy = Policy { pools: &Pools::new(&objects.pools), ledger: allocations, now };
@@ -104,7 +105,8 @@ impl<'a> Inventory<'a> {
             .collect()
     }
 
-    /// See [`super::availability`].
+    /// The availability of the values of each ServicePool at `now`, keyed by the pool's name. A recently released value may still be kept
+    /// for its last Service. Such values are read from the pool's status.
     pub fn availability(&self, now: Seconds) -> BTreeMap<String, BTreeMap<Kind, Availability>> {
         let pools = Pools::restored(&self.objects.pools, &self.allocations);
         pools
@@ -118,7 +120,8 @@ impl<'a> Inventory<'a> {
         self.truncated_list(Pools::new(&self.objects.pools).reserved_ports(now))
     }
 
-    pub(super) fn report_with(&self, previews: Vec<RangePreview>) -> Report {
+    /// Builds the report.
+    pub fn report(&self) -> Report {
         let port_ranges = self.allocations.ports.named_ranges();
         Report {
             service_cidrs: self.cidrs.iter().map(|cidr| self.cidr_report(cidr)).collect(),
@@ -128,7 +131,7 @@ impl<'a> Inventory<'a> {
             pools: self.pool_reports(),
             outside: self
                 .truncated_list(self.objects.services.iter().flat_map(|service| self.out_of_range(service))),
-            outlook: previews,
+            previews: preview::previews(self),
             notes: self.notes(),
         }
     }
@@ -245,7 +248,7 @@ impl<'a> Inventory<'a> {
             }
         }
         for port in spec::held_ports(spec_of(service)).into_keys() {
-            // A port in an `Excluded` range is left out here, because `ranges::violations` reports it.
+            // A port in an `Excluded` range is left out here, because `Self::violations` reports it.
             if ports.check_range(i32::from(port)).is_err() && ports.excluded_by(port).is_none() {
                 values.push(OutOfRangeValue::port(&spec::key(service), port));
             }

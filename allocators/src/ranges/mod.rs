@@ -9,27 +9,17 @@ mod output;
 mod overlap;
 mod preview;
 
-use std::collections::BTreeMap;
-
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{Namespace, Node, Service};
+use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use service_api::crds;
 
-use crate::pools::{Availability, Kind, Seconds, Violation};
 use crate::port::NodePortRange;
-use crate::service_key::ServiceKey;
 
 pub use inventory::Inventory;
 pub use output::{
     BandUsage, CidrReport, Holder, ListDisplay, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
     Report, TruncatedList,
-};
-
-// Earlier names, kept for compatibility.
-pub use self::{
-    BandUsage as Band, DEFAULT_LIST_LIMIT as SHOWN, ListDisplay as Shown, OutOfRangeValue as Stray,
-    RangePreview as Outlook, ReportOptions as Questions, TruncatedList as Many, report as survey,
 };
 
 /// How many items of a long list are shown by default.
@@ -83,37 +73,9 @@ impl Default for ReportOptions {
     }
 }
 
-impl Inventory<'_> {
-    /// Builds the report.
-    pub fn report(&self) -> Report {
-        self.report_with(preview::previews(self))
-    }
-}
-
 /// Builds the report for a cluster. Use an [`Inventory`] to count the ports that NodePorts set aside, too.
 pub fn report(objects: &Objects, options: &ReportOptions) -> Report {
     Inventory::new(objects, &[], options).report()
-}
-
-/// Lists each value that breaks the rules of a pool, a reservation or an excluded range at `now`, together with its Service. A value
-/// outside the Service's pool is listed even if the pool allows that fallback.
-pub fn violations(
-    objects: &Objects,
-    options: &ReportOptions,
-    namespaces: &[Namespace],
-    now: Seconds,
-) -> Vec<(ServiceKey, Violation)> {
-    Inventory::new(objects, &[], options).violations(namespaces, now)
-}
-
-/// The availability of the values of each ServicePool at `now`, keyed by the pool's name. A recently released value may still be kept
-/// for its last Service. Such values are read from the pool's status.
-pub fn availability(
-    objects: &Objects,
-    options: &ReportOptions,
-    now: Seconds,
-) -> BTreeMap<String, BTreeMap<Kind, Availability>> {
-    Inventory::new(objects, &[], options).availability(now)
 }
 
 #[cfg(test)]

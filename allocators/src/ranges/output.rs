@@ -1,4 +1,4 @@
-//! The types of a report. The `ranges` command prints them as JSON, so their field names must not change.
+//! The types of a report. The `ranges` command prints them as JSON, so their serialized field names must not change.
 //!
 //! The lower *band* is the first part of a range, and the upper band is the rest.
 
@@ -192,7 +192,8 @@ pub struct Report {
     /// The values that lie outside all ranges, each with its Service.
     pub outside: TruncatedList<OutOfRangeValue>,
     /// A preview of each range that `--if-cidr` or `--if-node-ports` proposes.
-    pub outlook: Vec<RangePreview>,
+    #[serde(rename = "outlook")]
+    pub previews: Vec<RangePreview>,
     /// The assumptions of the report, and what it could not check.
     pub notes: Vec<String>,
 }

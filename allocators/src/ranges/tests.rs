@@ -111,7 +111,9 @@ fn report_previews_proposed_ranges() {
         ..ReportOptions::default()
     };
     let report = report(&cluster(), &options);
-    let [wider, pod_network, too_large, ports] = &report.outlook[..] else { panic!("{:#?}", report.outlook) };
+    let [wider, pod_network, too_large, ports] = &report.previews[..] else {
+        panic!("{:#?}", report.previews)
+    };
     assert_eq!((wider.lower.used, wider.upper.used, wider.moves.count), (2, 0, 2));
     assert_eq!(ListDisplay(&wider.moves).to_string(), "shop/c (10.97.0.9), shop/d (172.16.0.9)");
     assert_eq!(pod_network.clashes, ["overlaps the pod network 10.244.0.0/24"]);

@@ -12,12 +12,15 @@ use service_controllers_diagnostics::explain::{self, Kind, Settings, Snapshot, S
 use service_nodeproxy::{
     agent::health_port,
     config::{LocalTraffic, Mode, NodeView, RuleSettings},
-    conntrack::{Front, UdpServices},
-    endpoint::{Place, Protocol, ServiceKey},
-    nft::trace::{Landing, Packet, Tracer},
+    conntrack::{FrontendAddress, UdpServices},
+    endpoint::{EndpointAddress, Protocol, ServiceKey},
+    nft::{
+        model::NatOrder,
+        trace::{Packet, TraceResult, Tracer},
+    },
     plan::RuleLayout,
-    sync::Known,
-    track::{Cluster, Seen},
+    sync::PlanInputs,
+    track::{Cluster, WatchEvent},
 };
 
 use super::cached::{Scope, to_cached_slice};
@@ -120,16 +123,16 @@ impl Scenario {
 
     fn proxy(&self, node: &str, mode: Mode) -> Cluster {
         let mut cluster = Cluster::new(node).with_mode(mode);
-        cluster.on_node(Seen::Object(from_value(node_object(node)).unwrap()));
-        cluster.on_service(Seen::Object(from_value(self.service.clone()).unwrap()));
+        cluster.on_node(WatchEvent::Object(from_value(node_object(node)).unwrap()));
+        cluster.on_service(WatchEvent::Object(from_value(self.service.clone()).unwrap()));
         for slice in &self.slices {
-            cluster.on_slice(Seen::Object(from_value(slice.clone()).unwrap()));
+            cluster.on_slice(WatchEvent::Object(from_value(slice.clone()).unwrap()));
         }
         cluster
     }
 
     /// Traces a client's packets to each port of an address, once for every choice of endpoint.
-    fn trace(&self, cluster: &Cluster, client: [&str; 2], to: &str) -> Vec<(Front, Landing)> {
+    fn trace(&self, cluster: &Cluster, client: [&str; 2], to: &str) -> Vec<(FrontendAddress, TraceResult)> {
         let destination: IpAddr = to.parse().unwrap();
         let source = client[usize::from(destination.is_ipv6())].parse().unwrap();
         let node = &NodeView { info: cluster.node().unwrap().clone(), interfaces: Vec::new() };
@@ -138,9 +141,13 @@ impl Scenario {
             local_traffic: LocalTraffic::ClusterCidrs(pods.into()),
             ..RuleSettings::default()
         };
-        let table = Known { cluster, node, settings }.table(self.layout, Family::of(destination));
+        let table = PlanInputs { cluster, node, settings }.table(
+            self.layout,
+            NatOrder::Standard,
+            Family::of(destination),
+        );
         let mut tracer = Tracer::new(&table, []);
-        let mut landings = Vec::new();
+        let mut results = Vec::new();
         for port in PORTS {
             let packet = Packet {
                 source,
@@ -150,10 +157,11 @@ impl Scenario {
                 interface: Some("eth0".to_owned()),
             };
             for pick in 0..self.slices.len() * MAX_ENDPOINTS {
-                landings.push((Front::Address(destination, port), tracer.send(packet.clone(), pick)));
+                results
+                    .push((FrontendAddress::Address(destination, port), tracer.send(packet.clone(), pick)));
             }
         }
-        landings
+        results
     }
 
     /// The endpoints that a client reaches, for each port that works.
@@ -162,11 +170,11 @@ impl Scenario {
         cluster: &Cluster,
         client: [&str; 2],
         address: &str,
-    ) -> BTreeMap<Front, BTreeSet<Place>> {
+    ) -> BTreeMap<FrontendAddress, BTreeSet<EndpointAddress>> {
         let mut reached: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for (front, landing) in self.trace(cluster, client, address) {
-            if let Landing::Sent { to, .. } = landing {
-                reached.entry(front).or_default().insert(to);
+        for (frontend, result) in self.trace(cluster, client, address) {
+            if let TraceResult::Sent { to, .. } = result {
+                reached.entry(frontend).or_default().insert(to);
             }
         }
         reached
@@ -175,16 +183,16 @@ impl Scenario {
     /// A flow stays on an endpoint that the rules choose, and is deleted when that endpoint is removed.
     fn check_conntrack(&self, mode: Mode, client: [&str; 2], address: &str) {
         let (cluster, seed) = (self.proxy(NODES[0], mode), self.seed);
-        for (front, endpoints) in self.reached(&cluster, client, address) {
+        for (frontend, endpoints) in self.reached(&cluster, client, address) {
             let mut udp = UdpServices::in_mode(mode);
             let mut kept_by_cleanup = |cluster: &Cluster| {
                 udp.update(&key(), cluster.service(&key()), cluster.slices(&key()));
-                udp.take_stale().remove(&front)
+                udp.take_stale().remove(&frontend)
             };
             let kept = kept_by_cleanup(&cluster).unwrap_or_default();
             assert!(
                 endpoints.is_subset(&kept),
-                "seed {seed}, {mode:?}: {front:?} reaches {endpoints:?}, but keeps {kept:?}"
+                "seed {seed}, {mode:?}: {frontend:?} reaches {endpoints:?}, but keeps {kept:?}"
             );
             let removed = endpoints.first().unwrap();
             let kept = kept_by_cleanup(&self.without(removed.ip).proxy(NODES[0], mode));
@@ -265,21 +273,21 @@ impl Scenario {
         for (kind, objects) in
             [(Kind::Service, service), (Kind::Node, &nodes[..]), (Kind::EndpointSlice, &self.slices[..])]
         {
-            snapshot.know(kind);
+            snapshot.mark_known(kind);
             for object in objects {
                 snapshot.add(kind, object.to_string().as_bytes()).unwrap();
             }
         }
-        let explanation = explain::of_service(&snapshot, "demo", "dns", &Settings::default()).unwrap();
-        let facts = explanation.traffic_policies.into_iter().find(|facts| facts.policy == policy);
+        let explanation = explain::service(&snapshot, "demo", "dns", &Settings::default()).unwrap();
+        let summary = explanation.traffic_policies.into_iter().find(|summary| summary.policy == policy);
         let drops = |node: &&str| {
             let cluster = self.proxy(node, Mode::Nftables);
-            let landings = addresses.map(|to| self.trace(&cluster, OUTSIDE, to)).concat();
-            landings.iter().any(|(_, landing)| *landing == Landing::Dropped)
+            let results = addresses.map(|to| self.trace(&cluster, OUTSIDE, to)).concat();
+            results.iter().any(|(_, result)| *result == TraceResult::Dropped)
                 || (self.is_local(policy)
-                    && landings.iter().all(|(_, landing)| *landing == Landing::Rejected))
+                    && results.iter().all(|(_, result)| *result == TraceResult::Rejected))
         };
-        let listed = facts.map(|facts| facts.nodes_that_drop.first).unwrap_or_default();
+        let listed = summary.map(|summary| summary.nodes_that_drop.first).unwrap_or_default();
         assert_eq!(
             listed,
             NODES.into_iter().filter(drops).collect::<Vec<_>>(),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use service_client::watch::health::WatchHealth;
 use service_client::watch::stream::Selectors;
-use service_controllers_runtime::controller::ControllerId;
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::readiness::Pending;
 use service_controllers_runtime::startup::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
@@ -40,9 +40,9 @@ pub(crate) struct Cluster(Arc<Mutex<State>>);
 impl Cluster {
     /// Adds the watches and the writer to `runtime`.
     pub(crate) fn add_to(runtime: &mut Runtime, scope: Scope, metrics: AnnouncerMetrics) -> Self {
-        let queue = runtime.add_queue(ControllerId::Announcer, CONCURRENCY, Duration::ZERO);
+        let queue = runtime.add_queue(Controller::Announcer, CONCURRENCY, Duration::ZERO);
         let metallb_namespace = scope.metallb_namespace.clone();
-        let state = Arc::new(Mutex::new(State::new(scope, metrics, Arc::clone(&queue))));
+        let state = Arc::new(Mutex::new(State::new(scope, metrics, queue)));
         runtime.follow_kind(Selectors::default(), &state, State::service_event);
         runtime.follow_kind(Selectors::default(), &state, State::slice_event);
         runtime.follow_kind(Selectors::default(), &state, State::node_event);
@@ -53,8 +53,10 @@ impl Cluster {
             runtime.follow_kind(selectors.clone(), &state, State::metallb_pool_event);
             runtime.follow_kind(selectors, &state, State::advertisement_event);
         }
-        runtime
-            .add_reconciler(queue, ConditionWriter { state: Arc::clone(&state), patcher: runtime.patcher() });
+        runtime.add_controller(
+            Controller::Announcer,
+            ConditionWriter { state: Arc::clone(&state), patcher: runtime.patcher() },
+        );
         Self(state)
     }
 

@@ -9,10 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ANNOUNCED_RECORD};
-use service_client::api::Resource;
+use service_client::objects::ObjectKind;
 use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
-use service_controllers_runtime::report::note::ObjectEvent;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
@@ -35,19 +35,19 @@ pub(super) struct ConditionWriter {
     pub(super) patcher: Patcher,
 }
 
-impl Reconciler<ObjectName> for ConditionWriter {
+impl Reconciler for ConditionWriter {
     fn enqueue_all(&self) {
         self.state.lock().enqueue_all(Event::Start);
     }
 
-    async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
-        let name = attempt.key();
+    async fn reconcile(&self, attempt: &Attempt) -> Outcome {
+        let name = attempt.object();
         let Some((service, patch, content)) = self.decide(name) else { return Ok(None) };
         attempt.decided(|| {
             content.as_ref().map_or("remove the condition", |content| &content.message).to_owned()
         });
         // The patch specifies the resource version, so it cannot be applied to a Service that is no longer a LoadBalancer.
-        let target = (Resource::Services, &service);
+        let target = (ObjectKind::Services, &service);
         if !self.patcher.strategic_merge(attempt, target, Some("status"), patch).await? {
             return Ok(None);
         }
@@ -55,7 +55,7 @@ impl Reconciler<ObjectName> for ConditionWriter {
         attempt.hold_back(WRITE_INTERVAL);
         let Some(content) = content else { return Ok(None) };
         let message = content.message.clone();
-        attempt.event(match (content.reason, content.warning) {
+        attempt.emit(match (content.reason, content.warning) {
             (ANNOUNCED, None) => ObjectEvent::normal(&service, ANNOUNCED, message),
             (ANNOUNCED, Some(reason)) | (reason, _) => ObjectEvent::warning(&service, reason, message),
         });

@@ -52,7 +52,7 @@ pub(crate) struct Neighbour {
     pub(crate) mac: Mac,
     /// The unspecified address if the interface has no IPv4 address.
     pub(crate) ipv4: Ipv4Addr,
-    /// The unspecified address if the interface has no IPv6 address, or if the announcer is of release 0.2.
+    /// The unspecified address if the interface has no IPv6 address.
     pub(crate) ipv6: Ipv6Addr,
 }
 
@@ -113,9 +113,6 @@ pub(crate) struct Holder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     Keep,
-    /// The holder is cordoned, cut off or without a proxy, and offers the address to other nodes. Only announcers of release 0.2, which
-    /// have no ranks, act on this offer.
-    Offer,
     /// The holder is shutting down or is no longer a candidate, so any candidate should take over.
     Release,
 }
@@ -126,8 +123,7 @@ pub(crate) enum Claim {
     Holds {
         term: u32,
         intent: Intent,
-        /// `None` if the sender runs release 0.2.
-        rank: Option<Rank>,
+        rank: Rank,
     },
     /// A host that is not an announcer answers for the address.
     Conflict(Mac),
@@ -156,9 +152,8 @@ pub(crate) enum Stage {
 pub(crate) struct Heartbeat {
     pub(crate) sender: ProcessId,
     pub(crate) stage: Stage,
-    /// `None` if the sender runs release 0.2.
-    pub(crate) health: Option<Health>,
-    /// The IP families in which the sender forwards and returns packets. Releases before 0.4 report no family.
+    pub(crate) health: Health,
+    /// The IP families in which the sender forwards and returns packets.
     pub(crate) can_forward: Families,
     /// The families in which a forwarded packet has ever reached the sender.
     pub(crate) arrivals: Families,

@@ -18,7 +18,7 @@ pub(crate) enum Attachment {
 }
 
 /// The part of a rank that is the same for all addresses of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Health {
     /// Whether the node's Service proxy passes its health check, or no check is configured.
     pub(crate) has_healthy_proxy: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Placement {
 
 /// The rank of a node for one address. A node takes the address over from a holder with a lower rank, but never from a holder with an equal
 /// rank.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) attachment: Attachment,
     /// False if the address is an IPv6 address, and the node lacks a usable link-local address on its link.

@@ -19,7 +19,6 @@ pub struct Timers {
 
 /// The reason why a combination of timers is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TimersError {
     /// The interval is out of range.
     #[error("the heartbeat interval must be between 10ms and 10s")]

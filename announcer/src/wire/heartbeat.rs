@@ -5,17 +5,15 @@
 //!
 //! ```text
 //! heartbeat: "SCA1" cluster:8 node:8 instance:4 stage:1 flags:1 lifetime:4 generation:4 pages:2 [index:2 claims:1 claim...]
-//!            [rank... ipv6:16 [predecessors:1 predecessor...] arrivals:1]
+//!            rank... ipv6:16 [predecessors:1 predecessor...] arrivals:1
 //! claim:     family:1 address:4|16 kind:1 (term:4 | mac:6)
 //! predecessor: family:1 address:4|16 kind:1 (node:8 | mac:6)
 //! rank:      attachment:1 flags:1 ready_services:1 weight:4
 //! signature: cluster:8 node:8 instance:4 term:4
 //! ```
 //!
-//! Unknown flags and trailing bytes are ignored, so that a later release can extend the heartbeat. The second line of the heartbeat is such
-//! an extension, and is present if the flag `RANKED` is set. It has a rank for each address that the sender announces, and the sender's
-//! IPv6 address.
-//! Release 0.2 ignores the whole line. Release 0.3 ignores the predecessors and the arrivals.
+//! There is a rank for each address that the sender announces. Unknown flags and trailing bytes are ignored, so that a later release can
+//! extend the heartbeat.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -31,6 +29,7 @@ use crate::plan::rank::{Attachment, Health, Placement, Rank};
 const MAGIC: [u8; 4] = *b"SCA1";
 const WANTS_REPLY: u8 = 1;
 const HAS_YIELDED: u8 = 2;
+/// Every heartbeat has this flag. Release 0.10 ignores everything after the claims without it.
 const RANKED: u8 = 4;
 /// These two flags appear both in the `flags` byte and in the `arrivals` byte of a heartbeat.
 const FORWARDS_IPV4: u8 = 32;
@@ -104,11 +103,11 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) 
         Stage::Running => 1,
         Stage::Leaving => 2,
     });
-    let health = heartbeat.health.map_or(0, |health| RANKED | health_flags(health));
     out.put_u8(
         flag(heartbeat.wants_reply, WANTS_REPLY)
             | flag(heartbeat.has_yielded, HAS_YIELDED)
-            | health
+            | RANKED
+            | health_flags(heartbeat.health)
             | family_flags(heartbeat.can_forward),
     );
     out.put_u32(heartbeat.lifetime.try_into().unwrap_or(MAX_LIFETIME));
@@ -117,18 +116,16 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) 
     if let Some(page) = &heartbeat.page {
         put_page(&mut out, page);
     }
-    if heartbeat.health.is_some() {
-        for (_, claim) in heartbeat.page.iter().flat_map(|page| &page.claims) {
-            if let Claim::Holds { rank: Some(rank), .. } = claim {
-                put_rank(&mut out, *rank);
-            }
+    for (_, claim) in heartbeat.page.iter().flat_map(|page| &page.claims) {
+        if let Claim::Holds { rank, .. } = claim {
+            put_rank(&mut out, *rank);
         }
-        out.extend(ipv6.octets());
-        if let Some(page) = &heartbeat.page {
-            put_predecessors(&mut out, &page.predecessors);
-        }
-        out.put_u8(family_flags(heartbeat.arrivals));
     }
+    out.extend(ipv6.octets());
+    if let Some(page) = &heartbeat.page {
+        put_predecessors(&mut out, &page.predecessors);
+    }
+    out.put_u8(family_flags(heartbeat.arrivals));
     out
 }
 
@@ -214,7 +211,6 @@ fn put_page(out: &mut Vec<u8>, page: &ClaimPage) {
             Claim::Holds { term, intent, .. } => {
                 out.put_u8(match intent {
                     Intent::Keep => 0,
-                    Intent::Offer => 1,
                     Intent::Release => 2,
                 });
                 out.put_u32(*term);
@@ -244,31 +240,20 @@ pub(super) fn decode(
     let flags = input.try_get_u8()?;
     let lifetime = input.try_get_u32()?;
     let generation = input.try_get_u32()?;
-    require(lifetime <= MAX_LIFETIME)?;
+    require(flags & RANKED != 0 && lifetime <= MAX_LIFETIME)?;
     let count = input.try_get_u16()?;
     let mut page = (count > 0).then(|| get_page(input, count)).transpose()?;
-    let health = (flags & RANKED != 0).then(|| health_of(flags));
-    let mut ipv6 = Ipv6Addr::UNSPECIFIED;
-    let mut arrivals = Families::default();
-    if health.is_some() {
-        for (_, claim) in page.iter_mut().flat_map(|page| &mut page.claims) {
-            if let Claim::Holds { rank, .. } = claim {
-                *rank = Some(get_rank(input)?);
-            }
-        }
-        ipv6 = take::<16>(input)?.into();
-        if let Some(page) = &mut page {
-            let count = input.try_get_u8().unwrap_or(0);
-            page.predecessors = (0..count).map(|_| get_predecessor(input)).collect::<Result<_, _>>()?;
-        }
-        arrivals = families_of(input.try_get_u8().unwrap_or(0));
+    let ipv6 = take::<16>(input)?.into();
+    if let Some(page) = &mut page {
+        page.predecessors =
+            (0..input.try_get_u8()?).map(|_| get_predecessor(input)).collect::<Result<_, _>>()?;
     }
     let heartbeat = Heartbeat {
         sender,
         stage,
-        health,
+        health: health_of(flags),
         can_forward: families_of(flags),
-        arrivals,
+        arrivals: families_of(input.try_get_u8()?),
         lifetime: lifetime.into(),
         wants_reply: flags & WANTS_REPLY != 0,
         has_yielded: flags & HAS_YIELDED != 0,
@@ -278,25 +263,28 @@ pub(super) fn decode(
     Ok(Some((heartbeat, ipv6)))
 }
 
+/// Reads a page's claims and their ranks.
 fn get_page(input: &mut &[u8], count: u16) -> Result<ClaimPage, Malformed> {
-    let (index, claims) = (input.try_get_u16()?, input.try_get_u8()?);
+    let (index, length) = (input.try_get_u16()?, input.try_get_u8()?);
     require(index < count)?;
-    Ok(ClaimPage {
-        index,
-        count,
-        claims: (0..claims).map(|_| get_claim(input)).collect::<Result<_, _>>()?,
-        predecessors: Vec::new(),
-    })
+    let mut claims: Vec<_> = (0..length).map(|_| get_claim(input)).collect::<Result<_, _>>()?;
+    for (_, claim) in &mut claims {
+        if let Claim::Holds { rank, .. } = claim {
+            *rank = get_rank(input)?;
+        }
+    }
+    Ok(ClaimPage { index, count, claims, predecessors: Vec::new() })
 }
 
+/// Reads a claim without its rank, which comes later in the heartbeat.
 fn get_claim(input: &mut &[u8]) -> Result<(IpAddr, Claim), Malformed> {
     let address = get_address(input)?;
     let intent = match input.try_get_u8()? {
-        0 => Intent::Keep,
-        1 => Intent::Offer,
+        // Release 0.10 sends 1 while its rank is low.
+        0 | 1 => Intent::Keep,
         2 => Intent::Release,
         3 => return Ok((address, Claim::Conflict(Mac(take(input)?)))),
         _ => return Err(Malformed),
     };
-    Ok((address, Claim::Holds { term: input.try_get_u32()?, intent, rank: None }))
+    Ok((address, Claim::Holds { term: input.try_get_u32()?, intent, rank: Rank::default() }))
 }

@@ -74,13 +74,9 @@ fn ranks() -> impl Strategy<Value = Rank> {
 }
 
 fn heartbeats() -> impl Strategy<Value = Heartbeat> {
-    let intents = prop_oneof![Just(Intent::Keep), Just(Intent::Offer), Just(Intent::Release)];
+    let intents = prop_oneof![Just(Intent::Keep), Just(Intent::Release)];
     let claims = prop_oneof![
-        (any::<u32>(), intents, ranks()).prop_map(|(term, intent, rank)| Claim::Holds {
-            term,
-            intent,
-            rank: Some(rank)
-        }),
+        (any::<u32>(), intents, ranks()).prop_map(|(term, intent, rank)| Claim::Holds { term, intent, rank }),
         any::<[u8; 6]>().prop_map(|mac| Claim::Conflict(Mac(mac))),
     ];
     let predecessors = prop_oneof![
@@ -108,7 +104,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
                 Heartbeat {
                     sender,
                     stage,
-                    health: Some(health),
+                    health,
                     can_forward: Families { ipv4, ipv6 },
                     arrivals: Families { ipv4: ipv6, ipv6: !ipv4 },
                     lifetime,
@@ -139,39 +135,57 @@ fn damage(mut bytes: Vec<u8>, edits: &[(Index, u8)], length: Option<Index>) -> V
 }
 
 #[test]
-fn the_heartbeat_encoding_is_compatible_with_earlier_releases() {
-    let old_encoding: &[&[u8]] = &[
-        b"SCA1",
-        &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 9],
-        &[1, 1, 0, 0, 1, 44, 0, 0, 0, 2, 0, 1],
-        &[0, 0, 1, 4, 192, 0, 2, 100, 1, 0, 0, 0, 3],
-    ];
-    let mut old_encoding = old_encoding.concat();
-    let (mut read, ipv6) = heartbeat::decode(CLUSTER, &old_encoding).unwrap().unwrap();
-    assert_eq!((read.sender, read.lifetime, read.health), (HOLDER.process, 300, None));
-    assert!(ipv6.is_unspecified());
-    let claim = &mut read.page.as_mut().unwrap().claims[0].1;
-    assert_eq!(*claim, Claim::Holds { term: 3, intent: Intent::Offer, rank: None });
-
-    let health = Health { has_healthy_proxy: false, has_fresh_cache: false };
+fn the_heartbeat_encoding_is_compatible_with_release_0_10() {
+    let encoding = |flags: u8, intent: u8| {
+        let fields: &[&[u8]] = &[
+            b"SCA1",
+            &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 9],
+            &[1, flags, 0, 0, 1, 44, 0, 0, 0, 2, 0, 1],
+            &[0, 0, 1, 4, 192, 0, 2, 100, intent, 0, 0, 0, 3],
+            &[2, 9, 1, 0, 0, 0, 6],
+            &announcer(1).ipv6.octets(),
+            &[1, 4, 192, 0, 2, 100, 0, 0, 0, 0, 0, 0, 0, 0, 1],
+            &[64],
+        ];
+        fields.concat()
+    };
+    let address = IpAddr::from([192, 0, 2, 100]);
+    let health = Health { has_healthy_proxy: true, has_fresh_cache: false };
     let rank = Rank {
         attachment: Attachment::Attached,
         can_resolve_clients: true,
         receives_frames: true,
         health,
-        placement: Placement { serves_most_ports: true, ..Placement::default() },
+        placement: Placement {
+            serves_most_ports: true,
+            ready_services: 1,
+            weight: 6,
+            ..Placement::default()
+        },
     };
-    *claim = Claim::Holds { term: 3, intent: Intent::Offer, rank: Some(rank) };
-    read.health = Some(health);
-    // Set the flag `RANKED` in the `flags` byte.
-    old_encoding[25] |= 4;
-    assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&old_encoding));
-
-    // A heartbeat of release 0.3 ends with the rank and the IPv6 address.
-    old_encoding.extend([2, 1].into_iter().chain([0; 5 + 16]));
-    assert_eq!(heartbeat::decode(CLUSTER, &old_encoding), Ok(Some((read.clone(), ipv6))));
-    read.page.as_mut().unwrap().predecessors.push(([192, 0, 2, 100].into(), Predecessor::Node(NodeId(1))));
-    assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&old_encoding));
+    let heartbeat = Heartbeat {
+        sender: HOLDER.process,
+        stage: Stage::Running,
+        health,
+        can_forward: Families { ipv4: true, ipv6: false },
+        arrivals: Families { ipv4: false, ipv6: true },
+        lifetime: 300,
+        wants_reply: true,
+        has_yielded: false,
+        generation: 2,
+        page: Some(ClaimPage {
+            index: 0,
+            count: 1,
+            claims: vec![(address, Claim::Holds { term: 3, intent: Intent::Keep, rank })],
+            predecessors: vec![(address, Predecessor::Node(NodeId(1)))],
+        }),
+    };
+    let (flags, ranked, ipv6) = (0b10_1101, 0b100, announcer(1).ipv6);
+    assert_eq!(heartbeat::encode(CLUSTER, &heartbeat, ipv6), encoding(flags, 0));
+    for intent in [0, 1] {
+        assert_eq!(heartbeat::decode(CLUSTER, &encoding(flags, intent)), Ok(Some((heartbeat.clone(), ipv6))));
+    }
+    assert_eq!(heartbeat::decode(CLUSTER, &encoding(flags & !ranked, 0)), Err(Malformed));
 }
 
 #[test]

@@ -10,7 +10,6 @@
 //! The CustomResourceDefinitions in `manifests/crds` are generated from these types. The CEL rules of those definitions also exist as Rust
 //! functions, for a server that does not run CEL.
 
-pub mod cooling;
 pub mod loadbalancerpool;
 pub mod metallb;
 pub mod nodeport;

@@ -9,7 +9,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use kube_derive::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::nodeport::is_port;
 use super::nodeportrange::validate_span;
@@ -181,10 +181,28 @@ pub struct CoolingValue {
     pub since: i64,
 }
 
+/// The Service port that last used a node port.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CoolingPort {
+    /// The node port.
+    pub node_port: i32,
+    /// The Service, as namespace/name.
+    pub service: String,
+    /// The name of the Service port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The number of the Service port. Unset for a health check node port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<i32>,
+    /// The protocol of the Service port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<String>,
+}
+
 /// The observed state of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[schemars(transform = super::cooling::add_to_schema)]
 pub struct ServicePoolStatus {
     /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -210,6 +228,14 @@ pub struct ServicePoolStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 512))]
     pub cooling_down: Vec<CoolingValue>,
+    /// The Service ports that used the node ports in coolingDown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "empty_if_invalid")]
+    pub cooling_ports: Vec<CoolingPort>,
+}
+
+/// The list only decides which port gets a node port back, so an error in it must not make the whole pool unreadable.
+fn empty_if_invalid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<CoolingPort>, D::Error> {
+    Ok(serde_json::from_value(serde_json::Value::deserialize(deserializer)?).unwrap_or_default())
 }
 
 /// Drops empty values.
@@ -362,5 +388,20 @@ mod tests {
     fn omitted_fields_default_to_upstream_behavior() {
         let spec = pool(json!({"addresses": ["10.96.16.0/24"]})).spec;
         assert_eq!((spec.fallback, spec.exclusive, spec.cool_down_seconds), (Fallback::Allowed, false, 0));
+    }
+
+    #[test]
+    fn an_invalid_list_of_cooling_ports_counts_as_empty() {
+        let read = |ports| {
+            let status = serde_json::json!({"observedGeneration": 2, "coolingPorts": ports});
+            let status: ServicePoolStatus = serde_json::from_value(status).unwrap();
+            (status.observed_generation, status.cooling_ports.len())
+        };
+        let valid = serde_json::json!({"nodePort": 30080, "service": "shop/web"});
+        assert_eq!(read(serde_json::json!([valid])), (Some(2), 1));
+        for invalid in [serde_json::json!([valid, {"nodePort": "x"}]), "text".into(), serde_json::Value::Null]
+        {
+            assert_eq!(read(invalid), (Some(2), 0));
+        }
     }
 }

@@ -23,7 +23,9 @@ use tokio::{
 };
 use tower::{BoxError, Service};
 
-use super::{ClusterError, Watched, tls, token_file::TokenFile, transport::Transport, warnings::Warnings};
+use super::{
+    ClientHooks, ClusterError, tls, token_file::TokenFile, transport::Transport, warnings::Warnings,
+};
 use crate::metrics::RequestMetrics;
 
 pub(super) const USER_AGENT: &str = concat!("service-controller-manager/", env!("CARGO_PKG_VERSION"));
@@ -128,8 +130,8 @@ pub(super) struct Connection {
 impl Connection {
     /// Creates a connection with an initial session. `build_session` builds the later sessions. `watched` holds the request metrics and
     /// the notifier for reloads.
-    pub(super) fn new(session: Session, build_session: SessionBuilder, watched: Watched) -> Self {
-        let Watched { requests, renewed } = watched;
+    pub(super) fn new(session: Session, build_session: SessionBuilder, hooks: ClientHooks) -> Self {
+        let ClientHooks { requests, renewed } = hooks;
         let renewal = CredentialRenewal {
             build_session: Mutex::new(build_session),
             state: Mutex::default(),
@@ -301,7 +303,8 @@ mod tests {
             let session = session(Arc::clone(&shared_status));
             Box::pin(async move { Ok(session) })
         });
-        let mut connection = Connection::new(session(Arc::clone(&status)), new_session, Watched::default());
+        let mut connection =
+            Connection::new(session(Arc::clone(&status)), new_session, ClientHooks::default());
         // In each pass, the server rejects requests for a minute and then accepts one. Each pass must log one line.
         for expected_lines in [1, 2] {
             for _ in 0..30 {

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use kube::config::{InClusterError, KubeconfigError};
 
 use super::{kubeconfig::FileError, tls, token_file::TokenFileError};
-use crate::error::{in_a_line, with_causes};
+use crate::error::{single_line, with_causes};
 
 /// How long to wait for the API server at start-up.
 pub(super) const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -164,7 +164,7 @@ fn invalid_server(server: &str) -> String {
 /// Describes a client error. kube's own message would print a `Status` in its debug form.
 fn describe(error: &kube::Error) -> String {
     match error {
-        kube::Error::Api(status) => format!("HTTP {}: {}", status.code, in_a_line(&status.message)),
+        kube::Error::Api(status) => format!("HTTP {}: {}", status.code, single_line(&status.message)),
         error => {
             with_causes(error)
                 + tls::rustls_limitation(error)

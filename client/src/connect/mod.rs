@@ -147,7 +147,7 @@ fn in_cluster(address: Option<Uri>) -> Result<Config, ClusterError> {
 
 /// The ways to observe a client: its request metrics, and a notification of credential reloads.
 #[derive(Debug, Clone, Default)]
-pub struct Watched {
+pub struct ClientHooks {
     /// Counts requests.
     pub requests: RequestMetrics,
     /// Notified when credentials were reloaded.
@@ -156,7 +156,7 @@ pub struct Watched {
 
 /// Where to connect: the values of `--kubeconfig`, `--context` and `--master`.
 #[derive(Debug, Clone, Default)]
-pub struct Place {
+pub struct ClusterLocation {
     /// The kubeconfig file. It overrides `KUBECONFIG`.
     pub file: Option<PathBuf>,
     /// The context; defaults to the current one.
@@ -166,13 +166,13 @@ pub struct Place {
     pub server: Option<String>,
 }
 
-impl From<Option<&Path>> for Place {
+impl From<Option<&Path>> for ClusterLocation {
     fn from(file: Option<&Path>) -> Self {
         Self { file: file.map(Path::to_owned), ..Self::default() }
     }
 }
 
-impl Place {
+impl ClusterLocation {
     /// Chooses the kubeconfig files. `~/.kube/config` is the last resort, and is used only if a context is named or `use_home` is set.
     fn source(self, use_home: bool) -> Source {
         let Self { file, context, server } = self;
@@ -190,19 +190,16 @@ impl Place {
 /// `~/.kube/config` is read only when a context is named, so that a component never writes to a cluster by accident.
 /// If the server is unreachable or still starting, this function only logs a warning, and the component's watches wait for the server.
 /// The client does not retry: a create that is sent twice may be applied twice.
-pub async fn connect(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
-    connect_with(place, watched, ContentType::default()).await
-}
-
-/// Like [`connect`], with a choice of encoding. With [`ContentType::Json`], all requests and responses use JSON.
-pub async fn connect_with(
-    place: impl Into<Place>,
-    watched: Watched,
+///
+/// With [`ContentType::Json`], all requests and responses use JSON.
+pub async fn connect(
+    location: impl Into<ClusterLocation>,
+    hooks: ClientHooks,
     content_type: ContentType,
 ) -> Result<Client, ClusterError> {
     let in_use = Arc::new(CredentialsInUse::monitored());
-    let source = Source { content_type, in_use: Arc::clone(&in_use), ..place.into().source(false) };
-    let (client, url) = build(source, watched).await?;
+    let source = Source { content_type, in_use: Arc::clone(&in_use), ..location.into().source(false) };
+    let (client, url) = build(source, hooks).await?;
     match wait_for_server(&client, &url)
         .await
         .map_err(|error| error.with_credential_problems(&in_use.problems(Timestamp::now())))
@@ -218,23 +215,26 @@ pub async fn connect_with(
 }
 
 /// Connects a one-off command to the server that kubectl would use. All requests use JSON, and GET requests are [retried](retrying).
-pub async fn connect_as_kubectl(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
-    let source = Source { content_type: ContentType::Json, ..place.into().source(true) };
+pub async fn connect_as_kubectl(
+    location: impl Into<ClusterLocation>,
+    hooks: ClientHooks,
+) -> Result<Client, ClusterError> {
+    let source = Source { content_type: ContentType::Json, ..location.into().source(true) };
     let in_use = Arc::clone(&source.in_use);
-    let (client, url) = build(source, watched).await?;
+    let (client, url) = build(source, hooks).await?;
     let reached = check_server(&client, &url, WhenRefused::Fail).await;
     reached.map_err(|error| error.with_credential_problems(&in_use.problems(Timestamp::now())))?;
     Ok(retrying(&client))
 }
 
 /// Builds a client without sending a request, and returns it with the server's URL.
-async fn build(mut source: Source, watched: Watched) -> Result<(Client, String), ClusterError> {
+async fn build(mut source: Source, hooks: ClientHooks) -> Result<(Client, String), ClusterError> {
     let config = source.read()?;
     let url = config.cluster_url.to_string();
     if let Some(authority) = config.cluster_url.authority() {
-        watched.requests.name_host(authority.as_str());
+        hooks.requests.name_host(authority.as_str());
     }
-    Ok((client(config, source, watched).await?, url))
+    Ok((client(config, source, hooks).await?, url))
 }
 
 /// The files of `KUBECONFIG` that exist, if the variable is set. kubectl skips missing files too.
@@ -329,7 +329,7 @@ async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> 
 
 /// Builds a client that reloads its credentials when the server rejects them. The client of a long-running component also checks the
 /// credential files for renewals.
-async fn client(config: Config, source: Source, watched: Watched) -> Result<Client, ClusterError> {
+async fn client(config: Config, source: Source, hooks: ClientHooks) -> Result<Client, ClusterError> {
     let (namespace, content_type) = (config.default_namespace.clone(), source.content_type);
     let trusted_generation = watch::Sender::new(0);
     let first = session(config, &source, trusted_generation.clone()).await?;
@@ -338,7 +338,7 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
     let reload = move || -> BoxFuture<'static, Result<Session, ClusterError>> {
         Box::pin(reloaded_session(reloaded_source.clone(), trusted_generation.clone()))
     };
-    let connection = Connection::new(first, Box::new(reload), watched);
+    let connection = Connection::new(first, Box::new(reload), hooks);
     if source.in_use.is_monitored() {
         tokio::spawn(follow::reload_when_files_change(source, connection.reloader()));
     }

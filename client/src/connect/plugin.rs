@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use tower::BoxError;
 
 use super::lenient;
-use crate::error::in_a_line;
+use crate::error::single_line;
 
 /// Why a plugin provided no credentials. Each message is worded to be printed after the name of the command.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ pub(super) enum PluginError {
 
 /// Formats `text` as a one-line suffix for a message, with a leading colon. Returns an empty string if `text` is blank.
 fn colon_suffix(text: &str) -> String {
-    let line = in_a_line(text);
+    let line = single_line(text);
     if line.is_empty() { line } else { format!(": {line}") }
 }
 

@@ -29,7 +29,7 @@ async fn serve(response: &'static str, credentials: AuthInfo) -> (Client, JoinHa
     let mut config = Config::new(url.parse().unwrap());
     config.default_retry = false;
     config.auth_info = credentials;
-    (client(config, Source::default(), Watched::default()).await.unwrap(), head)
+    (client(config, Source::default(), ClientHooks::default()).await.unwrap(), head)
 }
 
 #[rstest]
@@ -110,7 +110,7 @@ async fn plugin_error(command: &str) -> String {
     };
     let mut config = Config::new("https://somewhere".parse().unwrap());
     config.auth_info.exec = Some(exec);
-    client(config, Source::default(), Watched::default()).await.err().unwrap().to_string()
+    client(config, Source::default(), ClientHooks::default()).await.err().unwrap().to_string()
 }
 
 #[tokio::test]
@@ -135,7 +135,7 @@ async fn waiting_for_a_silent_server_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let client =
-        client(Config::new(url.parse().unwrap()), Source::default(), Watched::default()).await.unwrap();
+        client(Config::new(url.parse().unwrap()), Source::default(), ClientHooks::default()).await.unwrap();
     let error = wait_for_server(&client, &url).await.unwrap_err();
     assert!(matches!(error, ClusterError::Silent { .. }), "{error}");
 }
@@ -219,7 +219,7 @@ async fn credentials_are_reloaded_after_a_rejection(#[case] use_plugin: bool) {
     std::fs::write(&accepted_token_file, "one").unwrap();
     let url = server_with_token(accepted_token_file.clone()).await;
     write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), use_plugin, "one"), "c");
-    let client = connect(Some(file.as_path()), Watched::default()).await.unwrap();
+    let client = connect(Some(file.as_path()), ClientHooks::default(), ContentType::default()).await.unwrap();
     std::fs::write(&accepted_token_file, "two").unwrap();
     // The current context changes to `d` too, but the client must keep using the context `c`.
     write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), use_plugin, "two"), "d");
@@ -259,7 +259,7 @@ async fn a_hanging_plugin_does_not_block_the_runtime() {
         }
     };
     tokio::select! {
-        connected = connect(Some(file.as_path()), Watched::default()) => panic!("{:?}", connected.err()),
+        connected = connect(Some(file.as_path()), ClientHooks::default(), ContentType::default()) => panic!("{:?}", connected.err()),
         () = plugin_started => {}
     }
     std::fs::write(&fifo, "").unwrap();
@@ -270,7 +270,11 @@ async fn a_token_that_is_invalid_in_a_header_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     write_kubeconfig(&file, "http://127.0.0.1:1", r#"{"token": "one\ntwo"}"#, "c");
-    let error = connect(Some(file.as_path()), Watched::default()).await.err().unwrap().to_string();
+    let error = connect(Some(file.as_path()), ClientHooks::default(), ContentType::default())
+        .await
+        .err()
+        .unwrap()
+        .to_string();
     assert!(error.contains("http://127.0.0.1:1/") && error.contains("line end"), "{error}");
 }
 
@@ -290,7 +294,10 @@ async fn a_plugin_runs_again_only_when_its_token_has_expired(#[case] seconds_lef
     );
     let user = serde_json::json!({"exec": {"command": "sh", "args": ["-c", script], "env": [{"name": "RUNS", "value": path_of("runs")}]}});
     write_kubeconfig(&path_of("kubeconfig"), &url, &user.to_string(), "c");
-    let client = connect(Some(path_of("kubeconfig").as_path()), Watched::default()).await.unwrap();
+    let client =
+        connect(Some(path_of("kubeconfig").as_path()), ClientHooks::default(), ContentType::default())
+            .await
+            .unwrap();
     for _ in 0..5 {
         assert!(is_accepted(&client).await);
     }
@@ -320,7 +327,7 @@ async fn an_http_proxy_gets_a_connect_request_with_its_credentials() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = Config::new("http://api.invalid:8080".parse().unwrap());
     config.proxy_url = Some(format!("http://me:p%40ss@{}", listener.local_addr().unwrap()).parse().unwrap());
-    let client = client(config, Source::default(), Watched::default()).await.unwrap();
+    let client = client(config, Source::default(), ClientHooks::default()).await.unwrap();
     tokio::spawn(async move { client.apiserver_version().await });
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut head = String::new();
@@ -346,7 +353,7 @@ async fn a_token_review_is_not_sent_to_another_host_without_tls() {
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = Config::new("http://api.invalid".parse().unwrap());
     config.proxy_url = Some(format!("http://{}", proxy.local_addr().unwrap()).parse().unwrap());
-    let client = client(config, Source::default(), Watched::default()).await.unwrap();
+    let client = client(config, Source::default(), ClientHooks::default()).await.unwrap();
     let review = Request::post("/apis/authentication.k8s.io/v1/tokenreviews?").body(Vec::new()).unwrap();
     let error = client.request_text(review).await.unwrap_err().to_string();
     assert!(error.contains("not sent for review"), "{error}");
@@ -372,7 +379,8 @@ async fn a_rejection_names_the_file_and_the_date_of_an_expired_certificate() {
     let [accepted_token_file, file] = ["accepted-token", "kubeconfig"].map(|name| dir.path().join(name));
     std::fs::write(&accepted_token_file, "another").unwrap();
     write_kubeconfig_with_certificate(&file, &server_with_token(accepted_token_file).await, 2020);
-    let error = connect_as_kubectl(Some(file.as_path()), Watched::default()).await.err().unwrap().to_string();
+    let error =
+        connect_as_kubectl(Some(file.as_path()), ClientHooks::default()).await.err().unwrap().to_string();
     let fault = format!("the client certificate from {} expired at 2020-01-01T00:00:00Z", file.display());
     assert!(error.ends_with(&format!("rejected the credentials: Unauthorized; {fault}")), "{error}");
 }
@@ -392,7 +400,7 @@ async fn an_expired_certificate_is_logged_and_its_renewal_is_loaded_without_a_re
         in_use: Arc::new(CredentialsInUse::monitored()),
         ..Source::default()
     };
-    let _client = build(source, Watched::default()).await.unwrap();
+    let _client = build(source, ClientHooks::default()).await.unwrap();
     let certificate_expiry = || {
         let credential =
             service_tls::expiry::monitored().into_iter().find(|found| Path::new(&found.file) == file);
@@ -422,7 +430,7 @@ async fn valid_credentials_are_replaced_only_by_ones_that_the_server_accepts() {
     let url = server_with_token(accepted_token_file.clone()).await;
     write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), false, &old), "c");
     let mut source = Source { files: vec![file.clone()], ..Source::default() };
-    let _client = build(source.clone(), Watched::default()).await.unwrap();
+    let _client = build(source.clone(), ClientHooks::default()).await.unwrap();
 
     write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), false, &new), "c");
     let too_early = follow::needs_new_session(&mut source, Timestamp::now()).await;

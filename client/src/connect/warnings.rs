@@ -6,7 +6,7 @@ use http::{HeaderMap, Uri, header};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::error::in_a_line;
+use crate::error::single_line;
 
 /// A warning is logged once in this period.
 const PERIOD: Duration = Duration::from_hours(1);
@@ -42,7 +42,7 @@ impl Warnings {
 fn warning_text(header: &str) -> Option<String> {
     let (_agent, quoted) = header.strip_prefix("299 ")?.split_once(' ')?;
     // kube-apiserver escapes only quotes and backslashes, in the same way as JSON.
-    Some(in_a_line(serde_json::from_str::<String>(quoted).as_deref().unwrap_or(quoted)))
+    Some(single_line(serde_json::from_str::<String>(quoted).as_deref().unwrap_or(quoted)))
 }
 
 #[cfg(test)]

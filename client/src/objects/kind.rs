@@ -1,8 +1,8 @@
-//! The kinds that are watched, with their API paths and page sizes.
+//! The kinds that are read or written, with their API paths and page sizes.
 
-use service_api::crds;
+use service_api::crds::{self, metallb};
 
-/// A kind that is listed and watched.
+/// A kind of Kubernetes object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ObjectKind {
     /// Nodes.
@@ -27,40 +27,40 @@ pub enum ObjectKind {
     NodePortRanges,
     /// ServicePools, one of this project's CRDs.
     Pools,
-}
-
-/// The names of a custom resource. [`ObjectKind`] is a released, exhaustive enum that cannot gain variants, so newer kinds are described by
-/// a `CustomKind` instead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct CustomKind {
-    /// The API group.
-    pub group: &'static str,
-    /// The API version in which the kind is read.
-    pub version: &'static str,
-    /// The value of the `kind` field in objects.
-    pub kind: &'static str,
-    /// The plural resource name that URL paths, RBAC rules and metrics use.
-    pub plural: &'static str,
+    /// LoadBalancerPools, one of this project's CRDs.
+    LoadBalancerPools,
+    /// MetalLB's IPAddressPools.
+    MetalLbPools,
+    /// MetalLB's L2Advertisements.
+    L2Advertisements,
+    /// Leases.
+    Leases,
+    /// Events of the core group.
+    Events,
 }
 
 impl ObjectKind {
     /// API group; empty for the core group.
     #[must_use]
-    pub const fn group(self) -> &'static str {
+    pub(crate) const fn group(self) -> &'static str {
         match self {
-            Self::Nodes | Self::Services | Self::Pods | Self::Endpoints | Self::Namespaces => "",
+            Self::Nodes | Self::Services | Self::Pods | Self::Endpoints | Self::Namespaces | Self::Events => {
+                ""
+            }
             Self::Slices => "discovery.k8s.io",
             Self::Cidrs | Self::Addresses => "networking.k8s.io",
-            Self::NodePorts | Self::NodePortRanges | Self::Pools => crds::GROUP,
+            Self::NodePorts | Self::NodePortRanges | Self::Pools | Self::LoadBalancerPools => crds::GROUP,
+            Self::MetalLbPools | Self::L2Advertisements => metallb::GROUP,
+            Self::Leases => "coordination.k8s.io",
         }
     }
 
     /// The API version in which the kind is read.
     #[must_use]
-    pub const fn version(self) -> &'static str {
+    pub(crate) const fn version(self) -> &'static str {
         match self {
-            Self::NodePorts | Self::NodePortRanges | Self::Pools => crds::VERSION,
+            Self::NodePorts | Self::NodePortRanges | Self::Pools | Self::LoadBalancerPools => crds::VERSION,
+            Self::MetalLbPools | Self::L2Advertisements => metallb::VERSION,
             _ => "v1",
         }
     }
@@ -80,6 +80,11 @@ impl ObjectKind {
             Self::NodePorts => "NodePort",
             Self::NodePortRanges => "NodePortRange",
             Self::Pools => "ServicePool",
+            Self::LoadBalancerPools => "LoadBalancerPool",
+            Self::MetalLbPools => "IPAddressPool",
+            Self::L2Advertisements => "L2Advertisement",
+            Self::Leases => "Lease",
+            Self::Events => "Event",
         }
     }
 
@@ -98,13 +103,18 @@ impl ObjectKind {
             Self::NodePorts => "nodeports",
             Self::NodePortRanges => "nodeportranges",
             Self::Pools => "servicepools",
+            Self::LoadBalancerPools => "loadbalancerpools",
+            Self::MetalLbPools => "ipaddresspools",
+            Self::L2Advertisements => "l2advertisements",
+            Self::Leases => "leases",
+            Self::Events => "events",
         }
     }
 
     /// Returns two messages for use when the server does not serve this kind. The first says which feature is disabled, and the second
-    /// gives the remedy. Returns `None` for a kind that every supported server has.
+    /// gives the remedy. Returns `None` if no feature depends on this kind alone.
     #[must_use]
-    pub const fn if_not_served(self) -> Option<(&'static str, &'static str)> {
+    pub(crate) const fn if_not_served(self) -> Option<(&'static str, &'static str)> {
         const UPGRADE: &str = "this feature needs Kubernetes 1.33 or later";
         const INSTALL: &str = "install the CRDs with `kubectl apply -k manifests/crds`";
         match self {
@@ -113,19 +123,34 @@ impl ObjectKind {
             Self::NodePorts => Some(("node ports are not recorded", INSTALL)),
             Self::NodePortRanges => Some(("only --service-node-port-range defines node ports", INSTALL)),
             Self::Pools => Some(("pools are off", INSTALL)),
-            Self::Nodes | Self::Services | Self::Pods | Self::Slices | Self::Endpoints | Self::Namespaces => {
-                None
-            }
+            _ => None,
         }
+    }
+
+    /// Whether a supported server may lack this kind.
+    #[must_use]
+    pub(crate) const fn is_optional(self) -> bool {
+        self.if_not_served().is_some() || self.configures_load_balancers()
+    }
+
+    /// Whether this is one of the custom resources that configure load balancer addresses. They are alternatives to each other.
+    #[must_use]
+    pub const fn configures_load_balancers(self) -> bool {
+        matches!(self, Self::LoadBalancerPools | Self::MetalLbPools | Self::L2Advertisements)
     }
 
     /// The path of all objects of this kind.
     #[must_use]
     pub fn path(self) -> String {
-        match self.group() {
-            "" => format!("/api/{}/{}", self.version(), self.resource()),
-            group => format!("/apis/{group}/{}/{}", self.version(), self.resource()),
-        }
+        self.path_in(None)
+    }
+
+    /// The path of the collection in `namespace`, or the cluster-wide path if `namespace` is `None`.
+    #[must_use]
+    pub fn path_in(self, namespace: Option<&str>) -> String {
+        let root = if self.group().is_empty() { "/api" } else { "/apis/" };
+        let scope = namespace.map_or(["", ""], |namespace| ["/namespaces/", namespace]);
+        [root, self.group(), "/", self.version(), scope[0], scope[1], "/", self.resource()].concat()
     }
 
     /// The number of objects in one page of a list, chosen so that a page has about 1 MB.

@@ -4,7 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::Deserialize;
 
-#[derive(Deserialize, prost::Message)]
+use super::NodeStatusWire;
+
+#[derive(Clone, Deserialize, prost::Message)]
 #[serde(default)]
 pub(super) struct NodeAddress {
     #[prost(string, tag = 1)]
@@ -13,25 +15,27 @@ pub(super) struct NodeAddress {
     address: String,
 }
 
-#[derive(Deserialize, prost::Message)]
+#[derive(Clone, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct DaemonEndpoints {
     #[prost(message, optional, tag = 1)]
     kubelet_endpoint: Option<DaemonEndpoint>,
 }
 
-#[derive(Deserialize, prost::Message)]
+#[derive(Clone, Deserialize, prost::Message)]
 #[serde(rename_all = "PascalCase", default)]
 struct DaemonEndpoint {
     #[prost(int32, tag = 1)]
     port: i32,
 }
 
-pub(super) fn kubelet_address(
-    addresses: &[NodeAddress],
-    daemons: Option<&DaemonEndpoints>,
-) -> Option<SocketAddr> {
-    let ip: IpAddr = addresses.iter().find(|address| address.r#type == "InternalIP")?.address.parse().ok()?;
-    let port = u16::try_from(daemons?.kubelet_endpoint.as_ref()?.port).ok().filter(|port| *port > 0)?;
-    Some(SocketAddr::new(ip, port))
+impl NodeStatusWire {
+    /// The first `InternalIP` and the kubelet's port, if both are valid.
+    #[must_use]
+    pub fn kubelet_address(&self) -> Option<SocketAddr> {
+        let internal = self.addresses.iter().find(|address| address.r#type == "InternalIP")?;
+        let ip: IpAddr = internal.address.parse().ok()?;
+        let port = self.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
+        Some(SocketAddr::new(ip, u16::try_from(port).ok().filter(|port| *port > 0)?))
+    }
 }

@@ -16,19 +16,15 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use super::kind::{CustomKind, ObjectKind};
-use super::messages::{Identified, PartialObjectMetadata};
-use super::{IdentityWire, MetaWire, partial, stored};
-use crate::protobuf::{Decoder, decode};
+use super::kind::ObjectKind;
+use super::messages::Identified;
+use super::{IdentityWire, partial, stored};
+use crate::protobuf::Decoder;
 
 /// An object that can be watched.
 pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'static {
     /// The object's kind.
     const KIND: ObjectKind;
-
-    /// The group, version and names of a custom resource that has no variant in [`ObjectKind`]. If this is set, it identifies the
-    /// resource, and [`KIND`](Self::KIND) only selects the watch's settings, such as the page size.
-    const CUSTOM: Option<CustomKind> = None;
 
     /// Whether lists and watches request `PartialObjectMetadata` instead of whole objects.
     const METADATA_ONLY: bool = false;
@@ -41,11 +37,6 @@ pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'st
 
     /// Returns the object's name, namespace, UID and resource version.
     fn identity(&self) -> IdentityWire;
-
-    /// If the object arrived as `PartialObjectMetadata`, moves its metadata out and returns it. The default implementation returns `None`.
-    fn metadata_alone(&mut self) -> Option<MetaWire> {
-        None
-    }
 
     /// Decodes an object inside a list or an event. If this fails, the watch reads the object again with
     /// [`decode_text`](Self::decode_text).
@@ -82,10 +73,6 @@ impl IdentityWire {
     }
 
     /// Logs that this object is skipped because it failed to decode.
-    pub fn log_undecodable(&self, kind: ObjectKind, error: &str) {
-        self.log_skipped(kind.resource(), error);
-    }
-
     pub(crate) fn log_skipped(&self, resource: &str, error: &str) {
         tracing::error!(
             kind = resource,
@@ -101,8 +88,6 @@ impl IdentityWire {
 pub enum Read<K> {
     /// The object, with all the fields that the consumer reads.
     Whole(Box<K>),
-    /// Only the metadata, because the object arrived as `PartialObjectMetadata` (see "API concepts" in the Kubernetes documentation).
-    Partial(Box<MetaWire>),
     /// The object is not valid for its kind. Holds as much of its identity as could be decoded, and the error.
     Unreadable(Box<(IdentityWire, String)>),
 }
@@ -122,12 +107,6 @@ impl<K: Watched> Lenient<K> {
     pub fn identity(&self) -> IdentityWire {
         match &self.read {
             Read::Whole(whole) => whole.identity(),
-            Read::Partial(meta) => IdentityWire {
-                name: meta.name.clone(),
-                namespace: meta.namespace.clone(),
-                uid: meta.uid.clone(),
-                resource_version: meta.resource_version.clone(),
-            },
             Read::Unreadable(unreadable) => unreadable.0.clone(),
         }
     }
@@ -145,34 +124,26 @@ impl<K: Watched> Lenient<K> {
     fn of(read: Read<K>) -> Self {
         let version = match &read {
             Read::Whole(whole) => whole.version(),
-            Read::Partial(meta) => &meta.resource_version,
             Read::Unreadable(unreadable) => &unreadable.0.resource_version,
         };
         let meta = ObjectMeta { resource_version: Some(version.to_owned()), ..ObjectMeta::default() };
         Self { meta, read }
     }
 
-    fn from_decoded(mut whole: K) -> Self {
-        Self::of(match whole.metadata_alone() {
-            Some(meta) => Read::Partial(Box::new(meta)),
-            None => Read::Whole(Box::new(whole)),
-        })
+    fn from_decoded(whole: K) -> Self {
+        Self::of(Read::Whole(Box::new(whole)))
     }
 
-    /// Decodes protobuf. `partial` is true for a `PartialObjectMetadata`.
-    pub(crate) fn of_protobuf(raw: &[u8], partial: bool) -> Self {
-        let read = match K::PROTOBUF.filter(|_| !partial || K::METADATA_ONLY) {
-            Some(decoder) => decoder(raw).map(Box::new).map(Read::Whole),
-            None => decode::<PartialObjectMetadata, MetaWire>(raw).map(Box::new).map(Read::Partial),
-        };
+    /// Decodes protobuf with `decoder`.
+    pub(crate) fn of_protobuf(decoder: Decoder<K>, raw: &[u8]) -> Self {
         let unreadable = |error: String| Read::Unreadable(Box::new((Identified::salvage(raw), error)));
-        Self::of(read.unwrap_or_else(|error| unreadable(error.to_string())))
+        decoder(raw).map_or_else(|error| Self::of(unreadable(error.to_string())), Self::from_decoded)
     }
 
     /// Like [`Self::of_protobuf`], but returns `None` if a string is not valid UTF-8. The caller must then switch to JSON, because
     /// the server replaces invalid bytes in JSON responses, but not in protobuf responses.
-    pub(crate) fn of_protobuf_if_utf8(raw: &[u8], partial: bool) -> Option<Self> {
-        let object = Self::of_protobuf(raw, partial);
+    pub(crate) fn of_protobuf_if_utf8(raw: &[u8]) -> Option<Self> {
+        let object = Self::of_protobuf(K::PROTOBUF?, raw);
         // prost exposes the kind of an error only in its message.
         if matches!(&object.read, Read::Unreadable(unreadable) if unreadable.1.contains("not UTF-8")) {
             let (kind, object) = (K::KIND.resource(), object.identity().key());
@@ -227,19 +198,19 @@ impl<K: Watched> kube::Resource for Lenient<K> {
     type Scope = ClusterResourceScope;
 
     fn kind((): &()) -> Cow<'_, str> {
-        K::CUSTOM.map_or(K::KIND.name(), |custom| custom.kind).into()
+        K::KIND.name().into()
     }
 
     fn group((): &()) -> Cow<'_, str> {
-        K::CUSTOM.map_or(K::KIND.group(), |custom| custom.group).into()
+        K::KIND.group().into()
     }
 
     fn version((): &()) -> Cow<'_, str> {
-        K::CUSTOM.map_or(K::KIND.version(), |custom| custom.version).into()
+        K::KIND.version().into()
     }
 
     fn plural((): &()) -> Cow<'_, str> {
-        K::CUSTOM.map_or(K::KIND.resource(), |custom| custom.plural).into()
+        K::KIND.resource().into()
     }
 
     fn metadata_api() -> bool {
@@ -258,7 +229,7 @@ impl<K: Watched> kube::Resource for Lenient<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::objects::{PodWire, SliceWire};
+    use crate::objects::PodWire;
 
     #[test]
     fn an_undecodable_quoted_object_keeps_its_identity() {
@@ -288,16 +259,5 @@ mod tests {
         for undecodable in [r#"{"status":7}"#, "7", "null"] {
             assert!(serde_json::from_str::<Lenient<PodWire>>(undecodable).is_err(), "{undecodable}");
         }
-    }
-
-    #[test]
-    fn partial_metadata_is_not_mistaken_for_an_empty_object() {
-        let meta = r#""metadata":{"name":"s","resourceVersion":"8","labels":{"a":"b"}}"#;
-        let partial = format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1",{meta}}}"#);
-        let partial: Lenient<SliceWire> = serde_json::from_str(&partial).unwrap();
-        assert!(matches!(&partial.read, Read::Partial(meta) if meta.labels.0.len() == 1), "{partial:?}");
-        let whole: Lenient<SliceWire> =
-            serde_json::from_str(&format!(r#"{{"kind":"EndpointSlice",{meta}}}"#)).unwrap();
-        assert!(matches!(whole.read, Read::Whole(_)), "{whole:?}");
     }
 }

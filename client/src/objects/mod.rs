@@ -5,6 +5,7 @@
 
 pub mod kind;
 mod kubelet;
+mod lease;
 pub(crate) mod lenient;
 pub mod messages;
 pub mod partial;
@@ -14,9 +15,7 @@ mod service;
 mod slice;
 pub mod stored;
 pub mod typed;
-mod watched_node;
 mod watched_pod;
-mod watched_service;
 
 use std::fmt;
 
@@ -25,7 +24,8 @@ use serde::{Deserialize, Deserializer};
 
 use crate::protobuf::{Decoder, decode};
 
-pub use self::kind::{CustomKind, ObjectKind};
+pub use self::kind::ObjectKind;
+pub use self::lease::{NodeLease, NodeLeaseSpec};
 pub use self::lenient::{Lenient, Read, Watched};
 pub use self::messages::PodDetails;
 pub use self::pod::{
@@ -40,10 +40,7 @@ pub use self::slice::{
     RefWire, SliceWire, SubsetWire,
 };
 pub use self::stored::Stored;
-pub use self::watched_node::{NodeLease, NodeLeaseSpec, WatchedNode};
 pub use self::watched_pod::WatchedPod;
-pub use self::watched_service::{TrafficPolicies, WatchedService};
-pub use crate::compat::endpoint_pod::EndpointPodWire;
 
 /// Key-value pairs, sorted by key. Labels and annotations are decoded into this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,7 +101,7 @@ pub struct OwnerWire {
 }
 
 /// The object metadata that the controllers need.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MetaWire {
     /// Name of the object.
@@ -184,36 +181,9 @@ impl From<IdentityWire> for MetaWire {
     }
 }
 
-/// An object's `kind` field, reduced to whether the object has only metadata.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KindWire {
-    /// Whether the object's kind is `PartialObjectMetadata`.
-    pub is_partial: bool,
-}
-
-impl<'de> Deserialize<'de> for KindWire {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct KindVisitor;
-        impl Visitor<'_> for KindVisitor {
-            type Value = KindWire;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a kind")
-            }
-            fn visit_str<E>(self, kind: &str) -> Result<KindWire, E> {
-                Ok(KindWire { is_partial: kind == "PartialObjectMetadata" })
-            }
-            fn visit_unit<E>(self) -> Result<KindWire, E> {
-                Ok(KindWire::default())
-            }
-        }
-        deserializer.deserialize_any(KindVisitor)
-    }
-}
-
-/// Implements [`Watched`]. Each entry is `type: kind by protobuf decoder`. If a type can arrive as `PartialObjectMetadata`, its entry
-/// ends with `metadata_alone`, and the macro also generates the method of that name.
+/// Implements [`Watched`]. Each entry is `type: kind by protobuf decoder`.
 macro_rules! watched {
-    ($($wire:ty: $kind:ident by $decoder:expr $(, $metadata_method:ident)?);* $(;)?) => {
+    ($($wire:ty: $kind:ident by $decoder:expr);* $(;)?) => {
         $(impl Watched for $wire {
             const KIND: ObjectKind = ObjectKind::$kind;
             const PROTOBUF: Option<Decoder<Self>> = Some($decoder);
@@ -231,10 +201,6 @@ macro_rules! watched {
                     resource_version: meta.resource_version.clone(),
                 }
             }
-
-            $(fn $metadata_method(&mut self) -> Option<MetaWire> {
-                self.kind.is_partial.then(|| std::mem::take(&mut self.metadata))
-            })?
         })*
     };
 }
@@ -243,7 +209,7 @@ watched! {
     NodeWire: Nodes by decode::<messages::Node, _>;
     ServiceWire: Services by decode::<messages::Service, _>;
     PodWire: Pods by |raw| messages::pod(raw, None).map(|(pod, _)| pod);
-    SliceWire: Slices by decode::<messages::EndpointSlice, _>, metadata_alone;
-    EndpointsWire: Endpoints by decode::<messages::Endpoints, _>, metadata_alone;
+    SliceWire: Slices by decode::<messages::EndpointSlice, _>;
+    EndpointsWire: Endpoints by decode::<messages::Endpoints, _>;
     IpAddressWire: Addresses by decode::<messages::IpAddress, _>;
 }

@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 
+use super::kubelet::{DaemonEndpoints, NodeAddress};
 use super::{MetaWire, PodMetaWire, list};
 
 /// A condition of a pod or node.
@@ -121,13 +122,16 @@ pub struct NodeWire {
 
 /// A node's status.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct NodeStatusWire {
     /// The resources that are available to pods.
     pub allocatable: AllocatableWire,
     /// Conditions.
     #[serde(deserialize_with = "list")]
     pub conditions: Vec<ConditionWire>,
+    #[serde(deserialize_with = "list")]
+    pub(super) addresses: Vec<NodeAddress>,
+    pub(super) daemon_endpoints: Option<DaemonEndpoints>,
 }
 
 /// A node's allocatable resources.

@@ -38,6 +38,19 @@ pub struct ServiceSpecWire {
     pub publish_not_ready_addresses: bool,
     /// Traffic distribution preference.
     pub traffic_distribution: Option<String>,
+    /// `Cluster` or `Local`.
+    pub internal_traffic_policy: Option<String>,
+    /// `Cluster` or `Local`.
+    pub external_traffic_policy: Option<String>,
+}
+
+impl ServiceSpecWire {
+    /// Whether the internal and the external traffic policy are `Local`.
+    #[must_use]
+    pub fn local_policies(&self) -> [bool; 2] {
+        [&self.internal_traffic_policy, &self.external_traffic_policy]
+            .map(|policy| policy.as_deref() == Some("Local"))
+    }
 }
 
 /// A Service's port.

@@ -2,14 +2,12 @@
 
 use serde::Deserialize;
 
-use super::{KindWire, MetaWire, list};
+use super::{MetaWire, list};
 
 /// An `EndpointSlice`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SliceWire {
-    /// Whether the object has only metadata.
-    pub kind: KindWire,
     /// Metadata.
     pub metadata: MetaWire,
     /// `IPv4`, `IPv6` or `FQDN`.
@@ -143,8 +141,6 @@ pub struct NamedWire {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct EndpointsWire {
-    /// Whether the object has only metadata.
-    pub kind: KindWire,
     /// Metadata.
     pub metadata: MetaWire,
     /// Subsets.

@@ -7,10 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
-use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
-use service_api::crds::{self, LoadBalancerPool, NodePort, NodePortRange, ServicePool};
+use service_api::crds::metallb::{IPAddressPool, L2Advertisement};
+use service_api::crds::{LoadBalancerPool, NodePort, NodePortRange, ServicePool};
 
-use crate::objects::{CustomKind, IdentityWire, ObjectKind, Watched, salvage, stored};
+use crate::objects::{IdentityWire, ObjectKind, Watched, salvage, stored};
 
 /// The resource version in the metadata.
 pub fn version(meta: &ObjectMeta) -> &str {
@@ -28,13 +28,11 @@ pub fn identity(meta: &ObjectMeta) -> IdentityWire {
     }
 }
 
-/// Implements [`Watched`]. Each entry is `type: kind`. A custom resource without its own `ObjectKind` uses the watch settings of another
-/// kind, and gives its real names after `as`.
+/// Implements [`Watched`]. Each entry is `type: kind`.
 macro_rules! watched {
-    ($($object:ty: $kind:ident $(as $custom:expr)?),* $(,)?) => {
+    ($($object:ty: $kind:ident),* $(,)?) => {
         $(impl Watched for $object {
             const KIND: ObjectKind = ObjectKind::$kind;
-            $(const CUSTOM: Option<CustomKind> = Some($custom);)?
 
             fn version(&self) -> &str {
                 version(&self.metadata)
@@ -55,15 +53,9 @@ watched! {
     ServicePool: Pools,
     Node: Nodes,
     EndpointSlice: Slices,
-    LoadBalancerPool: Pools as CustomKind {
-        group: crds::GROUP, version: crds::VERSION, kind: "LoadBalancerPool", plural: "loadbalancerpools"
-    },
-    IPAddressPool: Pools as CustomKind {
-        group: metallb::GROUP, version: metallb::VERSION, kind: "IPAddressPool", plural: "ipaddresspools"
-    },
-    L2Advertisement: Pools as CustomKind {
-        group: metallb::GROUP, version: metallb::VERSION, kind: "L2Advertisement", plural: "l2advertisements"
-    },
+    LoadBalancerPool: LoadBalancerPools,
+    IPAddressPool: MetalLbPools,
+    L2Advertisement: L2Advertisements,
 }
 
 impl Watched for Service {

@@ -11,7 +11,6 @@ const READY: &str = "Ready";
 /// A pod, reduced to the fields that the endpoint controllers read.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "PodParts")]
-#[non_exhaustive]
 pub struct WatchedPod {
     /// The pod, with only its `Ready` condition.
     pub pod: PodWire,

@@ -8,7 +8,6 @@ use super::envelope::MAGIC;
 
 /// An encoding of API objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ContentType {
     /// JSON, which every server and kind supports.
     Json,

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{ContentType, DecodeError};
-use crate::error::in_a_line;
+use crate::error::single_line;
 
-pub(crate) const MAGIC: &[u8] = b"k8s\0";
+pub(super) const MAGIC: &[u8] = b"k8s\0";
 
 /// `runtime.Unknown`.
 #[derive(Message)]
@@ -57,12 +57,7 @@ impl Envelope {
         if self.content_encoding.is_empty() && self.content_type.parse() == Ok(ContentType::Protobuf) {
             return Ok(());
         }
-        Err(DecodeError::Content(in_a_line(&format!("{} {}", self.content_type, self.content_encoding))))
-    }
-
-    /// Whether the envelope holds metadata instead of whole objects.
-    pub(crate) fn is_partial(&self) -> bool {
-        self.types.kind.starts_with("PartialObjectMetadata")
+        Err(DecodeError::Content(single_line(&format!("{} {}", self.content_type, self.content_encoding))))
     }
 }
 

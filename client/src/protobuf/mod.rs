@@ -12,23 +12,16 @@ mod list;
 
 pub use content_type::{ContentType, UnknownContentType};
 pub(crate) use content_type::{accept_both, accept_json_only};
+pub(crate) use envelope::Envelope;
 pub use envelope::encode;
-pub(crate) use envelope::{Envelope, MAGIC};
 pub(crate) use frames::{Event, LONGEST_EVENT, pop_frame};
 pub(crate) use list::List;
-
-#[allow(deprecated, reason = "`Writer` was released under this path")]
-pub use crate::compat::writer::Writer;
-
-/// The prefix of the error message for a protobuf write that got status 415. Such a write is retried in JSON.
-pub const PROTOBUF_REJECTED: &str = "the API server rejects protobuf requests";
 
 /// Decodes an object that has no envelope.
 pub type Decoder<T> = fn(&[u8]) -> Result<T, DecodeError>;
 
 /// Why protobuf data cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// The data does not start with the magic number.
     #[error("the data lacks the Kubernetes protobuf prefix")]

@@ -4,14 +4,13 @@ use std::borrow::Cow;
 use std::io;
 
 use super::limits;
-use crate::error::in_a_line;
+use crate::error::single_line;
 
 /// Input that cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DumpError {
     /// A file cannot be opened, read or decompressed.
-    #[error("{file}: {}", in_a_line(&source.to_string()))]
+    #[error("{file}: {}", single_line(&source.to_string()))]
     Read {
         /// The file.
         file: String,
@@ -82,7 +81,7 @@ impl Problem {
     }
 
     pub(super) fn at(&self, file: &str, line: usize) -> DumpError {
-        DumpError::Text { file: file.to_owned(), line, reason: in_a_line(&printable(&self.to_string())) }
+        DumpError::Text { file: file.to_owned(), line, reason: single_line(&printable(&self.to_string())) }
     }
 }
 

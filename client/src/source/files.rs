@@ -36,7 +36,6 @@ const UNSUPPORTED_FORMATS: [(&str, &[u8]); 4] =
 
 /// How to read paths.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct Options<'a> {
     /// Whether to leave out a file, a directory or a member of an archive.
     pub is_excluded: &'a (dyn Fn(&Path) -> bool + Sync),

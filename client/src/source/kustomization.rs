@@ -101,16 +101,8 @@ impl Kustomization {
     }
 }
 
-/// Returns the [top-level](top_level) kustomizations at and below `root`, in name order.
-pub fn kustomizations(root: &Path, is_excluded: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Kustomization>> {
-    Ok(top_level(&all_kustomizations(root, is_excluded)?))
-}
-
 /// The kustomizations and components at and below `root`, in name order.
-pub fn all_kustomizations(
-    root: &Path,
-    is_excluded: &dyn Fn(&Path) -> bool,
-) -> io::Result<Vec<Kustomization>> {
+pub fn kustomizations(root: &Path, is_excluded: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Kustomization>> {
     let at_root = Kustomization::at(root);
     let root = at_root.as_ref().map_or(root, Kustomization::directory);
     let mut all = Vec::new();

@@ -12,7 +12,7 @@ use super::collect::{Collector, Item};
 use super::error::{DumpError, Problem};
 use super::json::{JsonSplitter, Step};
 use super::piece::Converter;
-use crate::error::{in_a_line, with_causes};
+use crate::error::{single_line, with_causes};
 
 /// Objects per request, as in kubectl.
 const PAGE_SIZE: usize = 500;
@@ -137,7 +137,7 @@ pub enum FetchError {
     },
     /// The response cannot be read.
     #[error("cannot get {path}: invalid response: {reason}")]
-    Answer {
+    InvalidResponse {
         /// The request path.
         path: String,
         /// The cause.
@@ -162,7 +162,7 @@ where
                 return Ok(Fetched::Whole);
             }
             if next == token {
-                return Err(FetchError::Answer {
+                return Err(FetchError::InvalidResponse {
                     path: path(),
                     reason: "the continue token repeats".to_owned(),
                 });
@@ -172,7 +172,7 @@ where
         }
         let status = read_status(response.into_body()).await;
         let message =
-            in_a_line(status["message"].as_str().or(code.canonical_reason()).unwrap_or("unknown error"));
+            single_line(status["message"].as_str().or(code.canonical_reason()).unwrap_or("unknown error"));
         match (code.as_u16(), status["metadata"]["continue"].as_str()) {
             (404, _) if token.is_none() => return Ok(Fetched::NotFound),
             (401 | 403, _) if token.is_none() => return Ok(Fetched::Refused(message)),
@@ -197,7 +197,7 @@ async fn read_page<S>(mut body: Body, path: &str, sink: &mut S) -> Result<Option
 where
     S: FnMut(Item<'_>) -> Result<(), serde_json::Error> + ?Sized,
 {
-    let invalid = |reason: String| FetchError::Answer { path: path.to_owned(), reason };
+    let invalid = |reason: String| FetchError::InvalidResponse { path: path.to_owned(), reason };
     let (mut splitter, mut collector, mut step) =
         (JsonSplitter::new(1), Collector::default(), Step::NeedsMore);
     // Reads past the end of the value, so that the connection can be reused.

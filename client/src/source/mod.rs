@@ -33,6 +33,6 @@ mod yaml;
 pub use collect::{Item, OwnedItem, Sink};
 pub use error::{DumpError, printable};
 pub use files::{Options, open_text, read, read_bytes, read_with};
-pub use kustomization::{Kustomization, all_kustomizations, kustomizations, top_level};
+pub use kustomization::{Kustomization, kustomizations, top_level};
 pub use live::{FetchError, Fetched, Query, fetch};
 pub use summary::{Summary, Unread, UnreadCause};

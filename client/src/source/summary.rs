@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::error::{DumpError, printable};
-use crate::error::in_a_line;
+use crate::error::single_line;
 
 /// The number of warnings that are shown. Further warnings are only counted.
 const SHOWN_WARNINGS: usize = 5;
 
 /// Input that may define objects, but was not read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Unread {
     /// The file, safe to print.
     pub file: String,
@@ -25,7 +24,6 @@ pub struct Unread {
 
 /// Why input was not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum UnreadCause {
     /// The file or document is damaged or cannot be opened.
     Error,
@@ -51,7 +49,7 @@ impl Unread {
     pub(super) fn of_error(error: DumpError) -> Result<Self, DumpError> {
         let (file, line, message) = match error {
             DumpError::Text { file, line, reason } => (file, Some(line), reason),
-            DumpError::Read { file, source } => (file, None, in_a_line(&source.to_string())),
+            DumpError::Read { file, source } => (file, None, single_line(&source.to_string())),
             other => return Err(other),
         };
         Ok(Self { file, line, message, cause: UnreadCause::Error })
@@ -130,7 +128,7 @@ impl Summary {
 
     pub(super) fn warn(&mut self, file: &str, line: usize, warning: &str) {
         if self.warnings.len() < SHOWN_WARNINGS {
-            self.warnings.push(format!("{file}:{line}: {}", in_a_line(&printable(warning))));
+            self.warnings.push(format!("{file}:{line}: {}", single_line(&printable(warning))));
         } else {
             self.hidden_warnings += 1;
         }

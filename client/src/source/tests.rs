@@ -267,7 +267,7 @@ fn a_kustomization_is_read_only_if_it_needs_no_rendering() {
     assert_eq!((summary.objects, summary.unread.len()), (1, 2));
     let error = outcome(|sink| read(&[root.path().join("prod")], sink));
     assert!(error.contains("no Kubernetes objects") && error.contains("kubectl kustomize"), "{error}");
-    let found = kustomizations(root.path(), &|_| false).unwrap();
+    let found = top_level(&kustomizations(root.path(), &|_| false).unwrap());
     assert_eq!(
         found.iter().map(Kustomization::directory).collect::<Vec<_>>(),
         [root.path(), &root.path().join("prod")]

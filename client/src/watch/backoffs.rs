@@ -53,7 +53,7 @@ impl Backoffs {
         self.unreachable.is_stuck()
     }
 
-    /// The wait after `error`. `listing` is true if the error came from a list request. `WatchError::Back` means that the server was
+    /// The wait after `error`. `listing` is true if the error came from a list request. `WatchError::Restored` means that the server was
     /// restored from a backup.
     pub(super) fn after(&mut self, kind: ObjectKind, error: &WatchError, listing: bool) -> Duration {
         if error.is_not_served(kind) {
@@ -65,20 +65,20 @@ impl Backoffs {
         }
         let longest = if listing { MAX_RELIST_BACKOFF } else { MAX_REOPEN_BACKOFF };
         match error {
-            WatchError::Refused(error @ RequestError::Unreachable(_)) => {
+            WatchError::Request(error @ RequestError::Unreachable(_)) => {
                 self.unreachable.after_at_most(error, MAX_UNREACHABLE_BACKOFF)
             }
-            WatchError::Refused(error @ RequestError::Rejected { code: 401 | 403, .. }) => {
+            WatchError::Request(error @ RequestError::Rejected { code: 401 | 403, .. }) => {
                 self.rejected.after_at_most(error, MAX_REOPEN_BACKOFF)
             }
             WatchError::Expired(_)
-            | WatchError::Back { .. }
-            | WatchError::Refused(RequestError::Rejected { code: 410, .. }) => {
+            | WatchError::Restored { .. }
+            | WatchError::Request(RequestError::Rejected { code: 410, .. }) => {
                 self.rejected.reset();
                 self.relists.next_delay(MAX_RELIST_BACKOFF)
             }
-            WatchError::Refused(error) => self.rejected.after_at_most(error, longest),
-            WatchError::Broken(_) | WatchError::Unreadable(_) => self.broken.next_delay(longest),
+            WatchError::Request(error) => self.rejected.after_at_most(error, longest),
+            WatchError::ConnectionClosed(_) | WatchError::Unreadable(_) => self.broken.next_delay(longest),
         }
     }
 }

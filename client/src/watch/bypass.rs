@@ -28,19 +28,13 @@ use crate::{
 };
 
 /// The objects behind a placeholder.
-#[derive(Debug, Default)]
-pub(crate) struct Batch {
-    pub(super) objects: Vec<Bytes>,
-    /// Whether the objects are `PartialObjectMetadata`.
-    pub(super) partial: bool,
-}
+pub(crate) type Batch = Vec<Bytes>;
 
 /// Moves the items of a page to `batch`, and returns a JSON page with a placeholder for the watcher.
 pub(super) fn page(body: &Bytes, batch: &mut Batch) -> Result<Bytes, DecodeError> {
     let envelope = Envelope::open(body)?;
-    let partial = envelope.is_partial();
     let List { metadata, items } = List::decode(envelope.raw)?;
-    *batch = Batch { objects: items, partial };
+    *batch = items;
     let metadata = json!({"resourceVersion": metadata.resource_version, "continue": metadata.r#continue});
     Ok(json!({"metadata": metadata, "items": [[""]]}).to_string().into())
 }
@@ -52,7 +46,7 @@ pub(super) fn event(frame: Bytes, batch: &mut Batch) -> Result<Line, DecodeError
     let version = Identified::salvage(&envelope.raw).resource_version;
     let (object, bookmark) = match event.r#type.as_str() {
         "ADDED" | "MODIFIED" | "DELETED" => {
-            *batch = Batch { partial: envelope.is_partial(), objects: vec![envelope.raw] };
+            *batch = vec![envelope.raw];
             (json!([version]).to_string(), None)
         }
         "BOOKMARK" if !version.is_empty() => {

@@ -11,7 +11,6 @@ use crate::text::Text;
 
 /// The namespace and name of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct ObjectName {
     /// Empty for a cluster-scoped kind.
     pub namespace: Text,
@@ -86,7 +85,7 @@ impl<V: PartialEq> Cache<V> {
                 self.unlisted.remove(&name);
                 match object.read {
                     Read::Whole(object) => vec![(name, keep(*object))],
-                    Read::Partial(_) | Read::Unreadable(_) => Vec::new(),
+                    Read::Unreadable(_) => Vec::new(),
                 }
             }
         };

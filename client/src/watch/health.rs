@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,9 +15,9 @@ use tokio::time::Instant;
 
 use super::guard::{Guard, Observer};
 use crate::api::{RequestError, WatchError};
-use crate::objects::{CustomKind, ObjectKind, Watched};
+use crate::objects::ObjectKind;
 
-/// The state of all watches that were created with [`guard_of`](Self::guard_of), by resource name. Clones share it.
+/// The state of all watches that were created with [`guard`](Self::guard), by resource name. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct WatchHealth(Arc<Mutex<State>>);
 
@@ -32,7 +31,6 @@ struct State {
 #[derive(Debug)]
 struct Watch {
     kind: ObjectKind,
-    resource: &'static str,
     guard: Weak<Guard>,
     has_data: bool,
     /// While the watch is failing: the time of the first error, and the latest error.
@@ -41,13 +39,10 @@ struct Watch {
 
 /// A watch that failed and has not recovered.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("cannot list or watch {resource}: {error}")]
-#[non_exhaustive]
+#[error("cannot list or watch {}: {error}", kind.resource())]
 pub struct WatchFailure {
-    /// The kind. Several custom resources share the same `ObjectKind`.
+    /// The kind.
     pub kind: ObjectKind,
-    /// The plural resource name that URL paths, RBAC rules and metrics use.
-    pub resource: &'static str,
     /// The latest error.
     pub error: WatchError,
     /// Time since the first error.
@@ -57,46 +52,13 @@ pub struct WatchFailure {
 }
 
 impl WatchHealth {
-    /// The guard for a tracked watch of `K`.
-    #[must_use]
-    pub fn guard_of<K: Watched>(&self, observer: Arc<dyn Observer>) -> Arc<Guard> {
-        self.track(K::KIND, K::CUSTOM, observer, None)
-    }
-
     /// Like [`Guard::new`], and tracks the watch.
     #[must_use]
-    pub fn guard(
-        &self,
-        kind: ObjectKind,
-        observer: Arc<dyn Observer>,
-        partial: Option<Arc<AtomicBool>>,
-    ) -> Arc<Guard> {
-        self.track(kind, None, observer, partial)
-    }
-
-    fn track(
-        &self,
-        kind: ObjectKind,
-        custom: Option<CustomKind>,
-        observer: Arc<dyn Observer>,
-        partial: Option<Arc<AtomicBool>>,
-    ) -> Arc<Guard> {
-        let names = custom.unwrap_or(CustomKind {
-            group: kind.group(),
-            version: kind.version(),
-            kind: kind.name(),
-            plural: kind.resource(),
-        });
+    pub fn guard(&self, kind: ObjectKind, observer: Arc<dyn Observer>) -> Arc<Guard> {
         let mut state = self.0.lock();
-        let tracker = Tracker { health: self.clone(), index: state.watches.len(), names, observer };
-        let guard = Guard::new(kind, Arc::new(tracker), partial);
-        state.watches.push(Watch {
-            kind,
-            resource: names.plural,
-            guard: Arc::downgrade(&guard),
-            has_data: false,
-            failure: None,
-        });
+        let tracker = Tracker { health: self.clone(), index: state.watches.len(), observer };
+        let guard = Guard::new(kind, Arc::new(tracker));
+        state.watches.push(Watch { kind, guard: Arc::downgrade(&guard), has_data: false, failure: None });
         guard
     }
 
@@ -110,13 +72,7 @@ impl WatchHealth {
     pub fn failures(&self) -> Vec<WatchFailure> {
         let failure = |watch: &Watch| {
             let (since, error) = watch.failure.clone()?;
-            Some(WatchFailure {
-                kind: watch.kind,
-                resource: watch.resource,
-                error,
-                duration: since.elapsed(),
-                stale: watch.has_data,
-            })
+            Some(WatchFailure { kind: watch.kind, error, duration: since.elapsed(), stale: watch.has_data })
         };
         self.0
             .lock()
@@ -129,12 +85,12 @@ impl WatchHealth {
 
     /// Waits until a watch has failed with a 403 or a 404, or has been failing for the duration `patience`, and returns that failure.
     /// One-off commands use this to give up instead of waiting forever.
-    pub async fn gives_up(&self, patience: Duration) -> WatchFailure {
+    pub async fn permanent_failure(&self, patience: Duration) -> WatchFailure {
         let is_final = |failure: &WatchFailure| {
             failure.duration >= patience
                 || matches!(
                     failure.error,
-                    WatchError::Refused(RequestError::Rejected { code: 403, .. } | RequestError::NotFound(_))
+                    WatchError::Request(RequestError::Rejected { code: 403, .. } | RequestError::NotFound(_))
                 )
         };
         loop {
@@ -157,7 +113,7 @@ impl WatchHealth {
             .lock()
             .watches
             .iter()
-            .filter_map(|watch| Some((watch.resource, watch.guard.upgrade()?)))
+            .filter_map(|watch| Some((watch.kind.resource(), watch.guard.upgrade()?)))
             .collect()
     }
 }
@@ -166,11 +122,12 @@ impl Collector for WatchHealth {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (mut stale, mut served) = (BTreeMap::new(), BTreeMap::new());
         let state = self.0.lock();
-        for Watch { resource, failure, .. } in &state.watches {
+        for Watch { kind, failure, .. } in &state.watches {
+            let resource = kind.resource();
             let seconds = failure.as_ref().map_or(0.0, |(since, _)| since.elapsed().as_secs_f64());
-            let longest = stale.entry(*resource).or_insert(0.0);
+            let longest = stale.entry(resource).or_insert(0.0);
             *longest = seconds.max(*longest);
-            served.insert(*resource, f64::from(!state.not_served.contains(resource)));
+            served.insert(resource, f64::from(!state.not_served.contains(resource)));
         }
         for (name, help, values) in [
             (
@@ -211,62 +168,57 @@ impl Collector for WatchHealth {
 struct Tracker {
     health: WatchHealth,
     index: usize,
-    names: CustomKind,
     observer: Arc<dyn Observer>,
 }
 
-impl Tracker {
-    fn log_not_served(&self, kind: ObjectKind, is_expected: bool) {
-        let CustomKind { group, version, kind: name, plural } = self.names;
-        let missing = format!("the API server does not serve {name} ({group}/{version})");
-        match kind.if_not_served().filter(|_| plural == kind.resource()) {
-            Some((effect, remedy)) if is_expected => {
-                tracing::info!(watch = plural, "{missing}, so {effect}; {remedy}");
-            }
-            Some((effect, remedy)) => tracing::warn!(watch = plural, "{missing}, so {effect}; {remedy}"),
-            // This is one of the custom resources that configure load balancer addresses. They are alternatives, so some may be missing.
-            None => tracing::info!(watch = plural, "{missing}; continuing without it"),
-        }
+fn log_not_served(kind: ObjectKind, is_expected: bool) {
+    let missing =
+        format!("the API server does not serve {} ({}/{})", kind.name(), kind.group(), kind.version());
+    let watch = kind.resource();
+    match kind.if_not_served() {
+        Some((effect, remedy)) if is_expected => tracing::info!(watch, "{missing}, so {effect}; {remedy}"),
+        Some((effect, remedy)) => tracing::warn!(watch, "{missing}, so {effect}; {remedy}"),
+        None => tracing::info!(watch, "{missing}; continuing without it"),
     }
 }
 
 impl Observer for Tracker {
-    fn answered(&self, kind: ObjectKind) {
+    fn on_response(&self, kind: ObjectKind) {
         let mut state = self.health.0.lock();
         state.watches[self.index].has_data = true;
-        if state.not_served.remove(self.names.plural) {
-            tracing::info!(watch = self.names.plural, "the API server now serves {}", self.names.kind);
+        if state.not_served.remove(kind.resource()) {
+            tracing::info!(watch = kind.resource(), "the API server now serves {}", kind.name());
         }
         drop(state);
-        self.observer.answered(kind);
+        self.observer.on_response(kind);
     }
 
-    fn listed(&self, kind: ObjectKind) {
-        self.observer.listed(kind);
+    fn on_list(&self, kind: ObjectKind) {
+        self.observer.on_list(kind);
     }
 
-    fn undecodable(&self, kind: ObjectKind) {
-        self.observer.undecodable(kind);
+    fn on_undecodable(&self, kind: ObjectKind) {
+        self.observer.on_undecodable(kind);
     }
 
-    fn works(&self, kind: ObjectKind) {
+    fn on_healthy(&self, kind: ObjectKind) {
         self.health.0.lock().watches[self.index].failure = None;
-        self.observer.works(kind);
+        self.observer.on_healthy(kind);
     }
 
-    fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+    fn on_failure(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
         let mut state = self.health.0.lock();
         let watch = &mut state.watches[self.index];
         let since = watch.failure.take().map_or_else(Instant::now, |(since, _)| since);
         if error.is_not_served(kind) {
             watch.has_data = false;
-            if state.not_served.insert(self.names.plural) {
-                self.log_not_served(kind, state.missing_is_expected);
+            if state.not_served.insert(kind.resource()) {
+                log_not_served(kind, state.missing_is_expected);
             }
         } else {
             watch.failure = Some((since, error.clone()));
         }
         drop(state);
-        self.observer.failed(kind, error, again);
+        self.observer.on_failure(kind, error, again);
     }
 }

@@ -44,7 +44,7 @@ impl Outage {
     }
 
     /// Records a request without a response.
-    pub fn unanswered(&self) {
+    pub(crate) fn unanswered(&self) {
         self.is_unreachable.store(true, Relaxed);
         self.became_unreachable.notify_one();
     }
@@ -72,7 +72,7 @@ impl Outage {
     }
 
     /// Waits for `longest`, or until an outage ends.
-    pub async fn wait(&self, longest: Duration) {
+    pub(crate) async fn wait(&self, longest: Duration) {
         tokio::select! {
             () = sleep(longest) => {}
             () = self.recovered.notified() => {}

@@ -16,13 +16,13 @@ use tokio::sync::Notify;
 use super::{
     guard::{Guard, Observer},
     outage::Outage,
-    stream::{WatchEvent, follow},
+    stream::{Selectors, WatchEvent, follow},
 };
 use crate::{
     api::{RequestError, WatchError},
     objects::{
-        EndpointPodWire, EndpointsWire, IpAddressWire, Lenient, NodeWire, ObjectKind, PodWire, Read,
-        ServiceWire, SliceWire, Watched as _,
+        EndpointsWire, IpAddressWire, Lenient, NodeWire, ObjectKind, PodWire, Read, ServiceWire, SliceWire,
+        Watched as _, WatchedPod,
     },
     status::request_error,
 };
@@ -90,10 +90,7 @@ fn status(code: usize, details: &[u8]) -> Vec<u8> {
 struct Log(Mutex<Vec<String>>);
 
 impl Observer for Log {
-    fn answered(&self, _: ObjectKind) {}
-    fn listed(&self, _: ObjectKind) {}
-    fn works(&self, _: ObjectKind) {}
-    fn failed(&self, _: ObjectKind, error: &WatchError, backoff: Duration) {
+    fn on_failure(&self, _: ObjectKind, error: &WatchError, backoff: Duration) {
         assert!(!backoff.is_zero(), "no backoff after {error}");
         self.0.lock().push(error.to_string());
     }
@@ -141,21 +138,20 @@ async fn follow_responses(responses: &[(u16, Vec<u8>)], chunk: usize) -> (Vec<St
                 .body(StreamBody::new(futures::stream::iter(chunks)))
         }
     });
-    let (guard, mut versions) = (Guard::new(ObjectKind::Pods, log.clone(), None), Vec::new());
+    let (guard, mut versions) = (Guard::new(ObjectKind::Pods, log.clone()), Vec::new());
     let on_event = |event: WatchEvent<Lenient<PodWire>>| {
         versions.push(guard.resource_version());
         let (label, pod) = match &event {
             WatchEvent::Seen(pod @ Lenient { read: Read::Unreadable(_), .. }) => ("skipped", pod),
-            WatchEvent::Seen(pod @ Lenient { read: Read::Partial(_), .. }) => ("partial", pod),
             WatchEvent::Seen(pod) => ("seen", pod),
             WatchEvent::Gone(pod) => ("gone", pod),
             _ => return,
         };
         log.0.lock().push(format!("{label} {}", pod.identity().key()));
     };
-    let (client, outage) = (kube::Client::new(server, "n"), Outage::default());
+    let (client, outage, all) = (kube::Client::new(server, "n"), Outage::default(), Selectors::default());
     tokio::select! {
-        () = follow(&client, &guard, &outage, on_event) => {}
+        () = follow(&client, &guard, &outage, &all, on_event) => {}
         () = done.notified() => {}
     }
     let lines = std::mem::take(&mut *log.0.lock());
@@ -167,11 +163,14 @@ async fn follow_responses(responses: &[(u16, Vec<u8>)], chunk: usize) -> (Vec<St
 
 /// The responses for a list of two pages, a watch with four events, a watch that has expired, and a relist.
 fn standard_responses() -> [(u16, Vec<u8>); 5] {
-    let partial = frame("MODIFIED", &envelope("PartialObjectMetadata", &pod("7")));
     [
         list("5", "x", &[pod("1"), pod("2")]),
         list("5", "", &[pod("3")]),
-        (200, [event("ADDED", "6"), partial, event("DELETED", "8"), event("BOOKMARK", "9")].concat()),
+        (
+            200,
+            [event("ADDED", "6"), event("MODIFIED", "7"), event("DELETED", "8"), event("BOOKMARK", "9")]
+                .concat(),
+        ),
         (200, [frame("ERROR", &status(410, &[])), event("ADDED", "10")].concat()),
         list("12", "", &[pod("11")]),
     ]
@@ -182,7 +181,7 @@ fn a_list_and_watch_give_the_same_events_for_every_chunk_size() {
     for chunk in [1, 2, 3, 5, 64, 4096] {
         assert_eq!(
             transcript(&standard_responses(), chunk).join(", "),
-            "list, seen n/p1, seen n/p2, continue=x, seen n/p3, watch 5, seen n/p6, partial n/p7, gone n/p8, watch 9, \
+            "list, seen n/p1, seen n/p2, continue=x, seen n/p3, watch 5, seen n/p6, seen n/p7, gone n/p8, watch 9, \
              resource version expired: no, list, seen n/p11, watch 12"
         );
     }
@@ -317,13 +316,13 @@ proptest! {
     fn fuzzed_objects_keep_their_name(spec in message(), status in message()) {
         let raw = [field(1, field(1, "name")), field(2, spec), field(3, status)].concat();
         for identity in [
-            Lenient::<PodWire>::of_protobuf(&raw, false).identity(),
-            Lenient::<EndpointPodWire>::of_protobuf(&raw, false).identity(),
-            Lenient::<NodeWire>::of_protobuf(&raw, false).identity(),
-            Lenient::<ServiceWire>::of_protobuf(&raw, false).identity(),
-            Lenient::<SliceWire>::of_protobuf(&raw, false).identity(),
-            Lenient::<EndpointsWire>::of_protobuf(&raw, false).identity(),
-            Lenient::<IpAddressWire>::of_protobuf(&raw, false).identity(),
+            Lenient::of_protobuf(PodWire::PROTOBUF.unwrap(), &raw).identity(),
+            Lenient::of_protobuf(WatchedPod::PROTOBUF.unwrap(), &raw).identity(),
+            Lenient::of_protobuf(NodeWire::PROTOBUF.unwrap(), &raw).identity(),
+            Lenient::of_protobuf(ServiceWire::PROTOBUF.unwrap(), &raw).identity(),
+            Lenient::of_protobuf(SliceWire::PROTOBUF.unwrap(), &raw).identity(),
+            Lenient::of_protobuf(EndpointsWire::PROTOBUF.unwrap(), &raw).identity(),
+            Lenient::of_protobuf(IpAddressWire::PROTOBUF.unwrap(), &raw).identity(),
         ] {
             prop_assert_eq!(identity.name, "name");
         }
@@ -336,11 +335,10 @@ fn an_endpoint_pod_has_only_its_ready_condition() {
         |kind| field(2, [field(1, kind), field(2, "True"), field(4, number_field(1, 1 << 30))].concat());
     let raw = pod_with("1", [&[], &[], &["ContainersReady", "Ready", "ReadyToo"].map(condition).concat()]);
     let (whole, endpoint_pod) =
-        (PodWire::PROTOBUF.unwrap()(&raw).unwrap(), EndpointPodWire::PROTOBUF.unwrap()(&raw).unwrap());
-    assert_eq!((whole.status.conditions.len(), endpoint_pod.0.status.conditions.len()), (3, 1));
+        (PodWire::PROTOBUF.unwrap()(&raw).unwrap(), WatchedPod::PROTOBUF.unwrap()(&raw).unwrap());
+    assert_eq!((whole.status.conditions.len(), endpoint_pod.pod.status.conditions.len()), (3, 1));
     assert_eq!(
-        endpoint_pod.0.status.conditions[0].last_transition_time.as_deref(),
+        endpoint_pod.pod.status.conditions[0].last_transition_time.as_deref(),
         Some("2004-01-10T13:37:04Z")
     );
-    assert_eq!(format!("{endpoint_pod:?}"), format!("{:?}", EndpointPodWire::from(whole)));
 }

@@ -24,7 +24,7 @@ pub(super) async fn wait_until_due(
     let mut backoffs = Backoffs::default();
     while let Err(error) = current_version(&client, &path, fields.as_deref()).await {
         let wait = backoffs.after(guard.kind(), &error, true);
-        guard.observer().failed(guard.kind(), &error, wait);
+        guard.observer().on_failure(guard.kind(), &error, wait);
         sleep(wait).await;
     }
 }

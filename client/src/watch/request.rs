@@ -9,7 +9,7 @@ use kube::client::Body;
 use tokio::time::timeout;
 
 use crate::api::{RequestError, WatchError};
-use crate::error::{in_a_line, with_causes};
+use crate::error::{single_line, with_causes};
 use crate::keys;
 use crate::objects::{IdentityWire, partial};
 use crate::protobuf::{ContentType, Envelope};
@@ -110,7 +110,7 @@ async fn get(client: &kube::Client, uri: &str, accept: &str) -> Result<Response<
 async fn collect(mut body: Body) -> Result<Bytes, WatchError> {
     let mut buffer = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| WatchError::Broken(in_a_line(&with_causes(&error))))?;
+        let frame = frame.map_err(|error| WatchError::ConnectionClosed(single_line(&with_causes(&error))))?;
         buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
         if let Some(missing) = Envelope::missing_bytes(&buffer) {
             buffer.try_reserve_exact(missing).map_err(unreadable)?;

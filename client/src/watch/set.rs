@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::guard::Guard;
 use super::outage::Outage;
-use super::stream::{Followed, Selectors, WatchEvent, follow_with};
+use super::stream::{Followed, Selectors, WatchEvent, follow};
 
 /// The watches of one component, and the tasks that belong to them. Dropping the set stops them.
 ///
@@ -54,7 +54,7 @@ impl WatchSet {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {}
-                () = follow_with(&client, &guard, &outage, &selectors, handle) => {}
+                () = follow(&client, &guard, &outage, &selectors, handle) => {}
             }
         });
     }

@@ -14,13 +14,13 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::backoffs::{Backoffs, MAX_RELIST_BACKOFF};
-use super::bypass::{Batch, Item};
+use super::bypass::Item;
 use super::guard::{Guard, WATCH, state::Phase};
 use super::outage::{Outage, SERVER_START};
 use super::relist;
 use super::request::unreadable;
 use crate::api::{RequestError, WatchError};
-use crate::error::{in_a_line, with_causes};
+use crate::error::{single_line, with_causes};
 use crate::objects::{IdentityWire, Lenient, Read, Watched};
 use crate::status::request_error_of;
 
@@ -67,10 +67,10 @@ pub trait Followed:
     }
 }
 
-/// Decodes an object that has no envelope. `partial` is true for a `PartialObjectMetadata`.
+/// Decodes an object that has no envelope.
 ///
 /// Returns `None` if the object can be decoded only from JSON. The watch then switches to JSON.
-pub type FromProtobuf<O> = fn(raw: &[u8], partial: bool) -> Option<O>;
+pub(crate) type FromProtobuf<O> = fn(raw: &[u8]) -> Option<O>;
 
 impl<K: Watched> Followed for Lenient<K> {
     const FROM_PROTOBUF: Option<FromProtobuf<Self>> =
@@ -82,20 +82,10 @@ impl<K: Watched> Followed for Lenient<K> {
     }
 }
 
-/// Lists and watches all objects of a kind, passing every event to `on_event`. Never returns.
+/// Lists and watches the objects of a kind that match `selectors`, passing every event to `on_event`. Never returns.
 ///
 /// A backoff for an unreachable server ends early when `outage` reports a response.
 pub async fn follow<O: Followed>(
-    client: &kube::Client,
-    guard: &Arc<Guard>,
-    outage: &Outage,
-    on_event: impl FnMut(WatchEvent<O>),
-) {
-    follow_with(client, guard, outage, &Selectors::default(), on_event).await;
-}
-
-/// Like [`follow`], for the objects that match `selectors`.
-pub async fn follow_with<O: Followed>(
     client: &kube::Client,
     guard: &Arc<Guard>,
     outage: &Outage,
@@ -108,7 +98,7 @@ pub async fn follow_with<O: Followed>(
     }
 }
 
-/// [`follow_with`] as an endless stream. An event counts as processed when the next one is requested.
+/// [`follow`] as an endless stream. An event counts as processed when the next one is requested.
 pub fn events<O: Followed>(
     client: kube::Client,
     guard: Arc<Guard>,
@@ -208,13 +198,13 @@ impl<O: Followed> Follower<O> {
 
     fn process_event(&mut self, event: Event<O>) -> WatchEvent<O> {
         if let Event::Apply(object) | Event::Delete(object) = &event {
-            self.guard.works();
+            self.guard.mark_healthy();
             self.version_being_processed.clone_from(&object.meta().resource_version);
         }
         match event {
             Event::Init => {
                 self.guard.state.lock().phase = Phase::Listing;
-                self.guard.observer().listed(self.guard.kind());
+                self.guard.observer().on_list(self.guard.kind());
                 WatchEvent::ListBegins
             }
             Event::InitApply(_) | Event::InitDone if self.guard.take_restored() => {
@@ -228,7 +218,7 @@ impl<O: Followed> Follower<O> {
             Event::InitApply(object) | Event::Apply(object) => {
                 if let Some((identity, error)) = object.decoding_error() {
                     identity.log_skipped(&O::plural(&()), error);
-                    self.guard.observer().undecodable(self.guard.kind());
+                    self.guard.observer().on_undecodable(self.guard.kind());
                 }
                 WatchEvent::Seen(object)
             }
@@ -258,7 +248,7 @@ impl<O: Followed> Follower<O> {
         let retry_decoding_separately = is_undecodable(&error) && guard.quote_objects();
         let is_server_starting = self.last_outage_at.is_some_and(|at| at.elapsed() < SERVER_START);
         let error = match classify(error) {
-            WatchError::Refused(RequestError::Rejected { code: 403, .. }) if is_server_starting => {
+            WatchError::Request(RequestError::Rejected { code: 403, .. }) if is_server_starting => {
                 let message =
                     "the request was denied, probably because the server is still starting".to_owned();
                 RequestError::Busy { message, after: None }.into()
@@ -270,8 +260,8 @@ impl<O: Followed> Follower<O> {
             guard.cut();
         }
         // A kind that is not served must be listed when it comes back, because its old objects no longer exist.
-        let must_list =
-            matches!(error, WatchError::Expired(_) | WatchError::Back { .. }) || error.is_not_served(kind);
+        let must_list = matches!(error, WatchError::Expired(_) | WatchError::Restored { .. })
+            || error.is_not_served(kind);
         if must_list || falls_back_to_lists {
             self.watcher = None;
         }
@@ -280,16 +270,16 @@ impl<O: Followed> Follower<O> {
         } else {
             self.backoffs.after(kind, &error, listing)
         };
-        guard.observer().failed(kind, &error, wait);
+        guard.observer().on_failure(kind, &error, wait);
         match error {
-            WatchError::Refused(RequestError::Unreachable(_)) => {
+            WatchError::Request(RequestError::Unreachable(_)) => {
                 if self.backoffs.is_outage() {
                     self.last_outage_at = Some(Instant::now());
                 }
                 outage.unanswered();
                 outage.wait(wait).await;
             }
-            WatchError::Refused(RequestError::Rejected { code: 401, .. }) => outage.wait(wait).await,
+            WatchError::Request(RequestError::Rejected { code: 401, .. }) => outage.wait(wait).await,
             _ => sleep(wait).await,
         }
     }
@@ -322,8 +312,8 @@ fn expand_placeholder<O: Followed>(guard: &Guard, event: watcher::Result<Event<I
     if let Item::Object(object) = item {
         return single_event(Ok(wrap(object)));
     }
-    let Batch { objects, partial } = std::mem::take(&mut guard.state.lock().batch);
-    let decode = move |raw: bytes::Bytes| O::FROM_PROTOBUF?(&raw, partial);
+    let objects = std::mem::take(&mut guard.state.lock().batch);
+    let decode = |raw: bytes::Bytes| O::FROM_PROTOBUF?(&raw);
     stream::iter(objects).map(move |raw| decode(raw).map(wrap).ok_or(Failure::NeedsJson)).boxed()
 }
 
@@ -346,7 +336,7 @@ fn is_expired(status: &Status) -> bool {
 fn classify(error: watcher::Error) -> WatchError {
     match error {
         watcher::Error::WatchError(status) if is_expired(&status) => {
-            WatchError::Expired(in_a_line(&status.message))
+            WatchError::Expired(single_line(&status.message))
         }
         watcher::Error::WatchError(status) => request_error_of(&kube::Error::Api(status)).into(),
         watcher::Error::NoResourceVersion => unreadable(error),
@@ -357,7 +347,7 @@ fn classify(error: watcher::Error) -> WatchError {
                 Ok(error) => *error,
                 Err(error) => RequestError::Unreachable(with_causes(&*error)).into(),
             },
-            kube::Error::ReadEvents(error) => WatchError::Broken(in_a_line(&with_causes(&error))),
+            kube::Error::ReadEvents(error) => WatchError::ConnectionClosed(single_line(&with_causes(&error))),
             kube::Error::SerdeError(error) => unreadable(error),
             kube::Error::Api(status) if status.code == 0 => unreadable("not a watch event"),
             error => request_error_of(&error).into(),

@@ -9,11 +9,10 @@
 #![cfg_attr(doc, doc(hidden))]
 
 pub mod allocation;
-mod compat;
 pub mod ledger;
 pub mod load_balancer;
 pub mod servicecidr;
 pub mod webhook;
 
-use service_client::{api, backoff, keys, objects, text, watch};
-use service_controllers_runtime::{cache, client, controller, index, report};
+use service_client::{api, keys, objects, text, watch};
+use service_controllers_runtime::{cache, controller, index, report};

@@ -7,7 +7,6 @@
 #![cfg_attr(doc, doc(hidden))]
 
 pub mod check;
-mod compat;
 pub mod explain;
 pub mod input;
 pub mod probe;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use service_client::error::in_a_line;
+use service_client::error::single_line;
 use service_client::keys::USER_AGENT;
 use service_client::objects::{ObjectKind, list};
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::Attempt;
-use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::timeout;
 
@@ -78,7 +78,7 @@ impl Context {
             repairs.is_repeated()
         };
         if is_repeated {
-            attempt.metrics().repaired_again(attempt.controller());
+            attempt.metrics().repaired_again(attempt.key().controller);
             self.report_other_writer(attempt).await;
         }
         None
@@ -113,13 +113,13 @@ impl Context {
         // A client that only deletes objects or removes fields leaves no entry in `managedFields`.
         let writer = last_other_manager(found).map_or_else(
             || "Another client".to_owned(),
-            |name| format!("The field manager {:?}", in_a_line(&name)),
+            |name| format!("The field manager {:?}", single_line(&name)),
         );
         let message = format!(
             "{writer} keeps changing the {objects} of this Service, so repairs are slowed down; stop that client, or make \
              it change the Service instead"
         );
-        attempt.emit(Note::on(&service, key.controller, reason, message));
+        attempt.emit(ObjectEvent::on(&service, reason, message));
     }
 }
 

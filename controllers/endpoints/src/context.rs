@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use service_client::api::{Answer, ApiServer, RequestError, Write};
-use service_client::objects::{MetaWire, ObjectKind, list};
+use service_client::api::{RequestError, RequestResult, Write};
+use service_client::objects::{EndpointsWire, MetaWire, ObjectKind, SliceWire, list};
 use service_client::protobuf::ContentType;
 use service_controllers_runtime::client::KubeApi;
 use service_controllers_runtime::index::endpoints::EndpointsObject;
@@ -20,12 +20,26 @@ use crate::state::State;
 pub(crate) type Encode<'a> = &'a (dyn Fn(ContentType) -> Result<Write, serde_json::Error> + Sync);
 
 /// Sends the controllers' requests to the API server. Unit tests implement this trait with a fake server.
-pub(crate) trait Server: ApiServer {
+pub(crate) trait Server: Send + Sync {
     /// Sends a write, and returns the stored metadata.
-    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>>;
+    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, RequestResult<MetaWire>>;
 
     /// Reads the JSON at a path.
-    fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>>;
+    fn get(&self, path: String) -> BoxFuture<'_, RequestResult<Bytes>>;
+
+    /// Lists all slices that are labeled with the name of a Service.
+    fn slices_of<'a>(
+        &'a self,
+        namespace: &'a str,
+        service: &'a str,
+    ) -> BoxFuture<'a, RequestResult<Vec<SliceWire>>>;
+
+    /// Reads an `Endpoints` object.
+    fn endpoints<'a>(
+        &'a self,
+        namespace: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, RequestResult<EndpointsWire>>;
 
     /// Whether this is shadow mode, in which no write is stored and so no write has to wait for another write.
     fn is_shadow(&self) -> bool {
@@ -38,12 +52,31 @@ impl Server for KubeApi {
         self.writes_are_withheld()
     }
 
-    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>> {
-        Self::store(self, move |content_type| encode(content_type).map_err(RequestError::unencodable)).boxed()
+    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, RequestResult<MetaWire>> {
+        Self::store(self, move |content_type| {
+            encode(content_type).map_err(|error| RequestError::Unencodable(error.to_string()))
+        })
+        .boxed()
     }
 
-    fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>> {
+    fn get(&self, path: String) -> BoxFuture<'_, RequestResult<Bytes>> {
         Self::get(self, path).boxed()
+    }
+
+    fn slices_of<'a>(
+        &'a self,
+        namespace: &'a str,
+        service: &'a str,
+    ) -> BoxFuture<'a, RequestResult<Vec<SliceWire>>> {
+        Self::slices_of(self, namespace, service).boxed()
+    }
+
+    fn endpoints<'a>(
+        &'a self,
+        namespace: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, RequestResult<EndpointsWire>> {
+        Self::endpoints(self, namespace, name).boxed()
     }
 }
 
@@ -74,7 +107,7 @@ impl Context {
     /// just read objects that are newer than the cached pods.
     pub(crate) fn require_usable_caches(&self, attempt: &Attempt) -> Result<(), Error> {
         // The reconcile may remove an endpoint, so it waits for the relist only as long as a removal may wait.
-        self.state.lock().blocker(attempt.key(), Urgency::REMOVAL).map_or(Ok(()), |_| Err(Error::Postponed))
+        self.state.lock().blocker(attempt.key(), Urgency::Removal).map_or(Ok(()), |_| Err(Error::Postponed))
     }
 
     /// Lists the reconciled Service, its Endpoints object or its slices. The controllers' role does not allow `get` on Services.
@@ -82,7 +115,7 @@ impl Context {
         &self,
         attempt: &Attempt,
         kind: ObjectKind,
-    ) -> Answer<Vec<T>> {
+    ) -> RequestResult<Vec<T>> {
         #[derive(Deserialize)]
         #[serde(bound = "T: Deserialize<'de>")]
         struct List<T> {
@@ -94,8 +127,7 @@ impl Context {
             ObjectKind::Slices => "labelSelector=kubernetes.io%2Fservice-name",
             _ => "fieldSelector=metadata.name",
         };
-        let collection = format!("namespaces/{}/{resource}?{selector}%3D{}", key.namespace, key.name);
-        let path = format!("{}{collection}", kind.path().trim_end_matches(resource));
+        let path = format!("{}?{selector}%3D{}", kind.path_in(Some(&key.namespace)), key.name);
         let body = attempt.read("list", resource, self.api.get(path)).await?;
         let found: List<T> = serde_json::from_slice(&body)
             .map_err(|error| RequestError::Unknown(format!("invalid response: {error}")))?;
@@ -103,7 +135,7 @@ impl Context {
     }
 
     /// Reads the Endpoints object of the reconciled Service from the API server, with its addresses.
-    pub(crate) async fn read_endpoints(&self, attempt: &Attempt) -> Answer<Option<EndpointsObject>> {
+    pub(crate) async fn read_endpoints(&self, attempt: &Attempt) -> RequestResult<Option<EndpointsObject>> {
         let key = attempt.key();
         match attempt.read("get", "endpoints", self.api.endpoints(&key.namespace, &key.name)).await {
             Ok(found) => Ok(Some(EndpointsObject::read(found, &mut self.state.lock().index.shared))),
@@ -121,7 +153,9 @@ impl Context {
 /// If the first attempt was stored, the second attempt has an outdated resource version and conflicts.
 pub(crate) fn requires_read(error: &RequestError, is_single_update: bool) -> bool {
     match error {
-        RequestError::Busy { .. } | RequestError::Rejected { code: 401 | 403, .. } => false,
+        RequestError::Busy { .. }
+        | RequestError::Withheld
+        | RequestError::Rejected { code: 401 | 403, .. } => false,
         error if error.is_uncertain() => !is_single_update,
         _ => true,
     }

@@ -13,22 +13,6 @@ use serde_json::Value;
 
 use crate::keys;
 
-/// The rows that can be recognised from a cluster's state. Each string has the row's stable ID and its title. The array's length is part of
-/// the released API and cannot change, so [`name`] can also return newer rows that are not listed here.
-pub const ROWS: [&str; 11] = [
-    NO_NODE,
-    UNKNOWN_NODE,
-    TERMINAL_PHASE,
-    NODE_BOUND_LATE,
-    ZONE_SET_LATE,
-    NO_SELECTOR,
-    HEADLESS_LABEL,
-    TERMINATING_SLICE,
-    OTHER_MANAGER,
-    EDITED,
-    TERMINATING_CIDR,
-];
-
 const NO_NODE: &str = "C1: Pod has an IP but no Node";
 const UNKNOWN_NODE: &str = "C2: Pod's Node does not exist";
 const TERMINAL_PHASE: &str = "C9: Pod becomes Failed or Succeeded with unchanged readiness";
@@ -40,9 +24,6 @@ const OTHER_MANAGER: &str = "C14: Slice's managed-by label is changed";
 const EDITED: &str = "C12: Managed Endpoints are edited or replaced";
 const TERMINATING_CIDR: &str = "C24: Deleted ServiceCIDR is still in use";
 const HEADLESS_LABEL: &str = "C31: Headless label of a slice or of Endpoints is wrong";
-
-/// The field managers of upstream's Endpoints controller and of ours.
-pub const CONTROLLER_MANAGERS: [&str; 2] = ["kube-controller-manager", "service-controller-manager"];
 
 /// A write that shadow mode withheld.
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +41,7 @@ pub struct Difference<'a> {
 /// The result of classifying a difference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Named {
-    /// The row of [`ROWS`] that explains the difference.
+    /// The ID and the title of the row that explains the difference.
     Known(&'static str),
     /// No row explains the difference.
     New,
@@ -70,7 +51,6 @@ pub enum Named {
 
 /// The objects that have been read, by API path. `None` means that the object does not exist.
 pub type RelatedObjects = BTreeMap<String, Option<Value>>;
-pub use RelatedObjects as Around;
 
 /// Finds the row that explains a difference. If the result is [`Named::Read`], the caller reads that path, adds the result to `fetched` and
 /// calls this function again.
@@ -338,7 +318,19 @@ mod tests {
     fn every_row_is_in_the_documentation() {
         let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/differences.md"))
             .unwrap();
-        for row in ROWS {
+        for row in [
+            NO_NODE,
+            UNKNOWN_NODE,
+            TERMINAL_PHASE,
+            NODE_BOUND_LATE,
+            ZONE_SET_LATE,
+            NO_SELECTOR,
+            HEADLESS_LABEL,
+            TERMINATING_SLICE,
+            OTHER_MANAGER,
+            EDITED,
+            TERMINATING_CIDR,
+        ] {
             assert!(page.contains(&format!("| {row}")), "{row}");
         }
     }

@@ -6,18 +6,18 @@ use foldhash::HashSet;
 use service_controllers_runtime::reconcile::Attempt;
 
 use crate::cache::Endpoint;
-use crate::controller::{Controller, Key};
+use crate::controller::Key;
 use crate::index::Index;
 use crate::keys::KEEP_ENDPOINTS;
 use crate::log::verdict::{can_be_kept, kept_in};
-use crate::report::note::Note;
+use crate::report::events::ObjectEvent;
 use crate::state::State;
 use crate::verdict::EndpointRules;
 
 /// Warns of kept endpoints, and of an invalid annotation.
 pub(crate) fn warn(attempt: &Attempt, index: &Index, rules: &EndpointRules<'_>) {
     let service = rules.service;
-    let warn = |reason, message| attempt.warn(Note::on(service, Controller::Slices, reason, message), ());
+    let warn = |reason, message| attempt.warn(ObjectEvent::on(service, reason, message), ());
     if let Some(pod) = rules.kept().iter().find_map(|(_, pods)| pods.first()) {
         let (name, node) = (&pod.name, pod.node.as_deref().unwrap_or_default());
         warn(
@@ -28,10 +28,7 @@ pub(crate) fn warn(attempt: &Attempt, index: &Index, rules: &EndpointRules<'_>) 
             ),
         );
     }
-    let details = index.service_details(&service.namespace, &service.name);
-    if index.options.keep_during_node_disruption
-        && details.is_some_and(|details| matches!(details.keep_endpoints, Some(Err(_))))
-    {
+    if index.options.keep_during_node_disruption && matches!(service.keep_endpoints, Some(Err(_))) {
         warn(
             "InvalidKeepEndpoints",
             format!(

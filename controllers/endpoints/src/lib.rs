@@ -13,7 +13,6 @@
 
 #![cfg_attr(doc, doc(hidden))]
 
-mod compat;
 mod contested;
 mod context;
 pub mod differences;
@@ -39,9 +38,7 @@ mod tests;
 mod trigger_times;
 mod watches;
 
-#[allow(deprecated)]
-pub use compat::{feed, reconcile};
 pub use start::EndpointControllers;
 
-use service_client::{api, backoff, keys, objects, text};
+use service_client::{api, keys, text};
 use service_controllers_runtime::{cache, controller, index, report, subsets, verdict};

@@ -44,6 +44,6 @@ pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth, nodes: Wa
 /// Whether a failure can cause the cache to receive new pods but not their new Nodes. An unreachable server does not count, because the
 /// controller then receives no new pods either.
 fn hides_new_nodes(failure: &WatchFailure) -> bool {
-    let is_unreachable = matches!(failure.error, WatchError::Refused(RequestError::Unreachable(_)));
+    let is_unreachable = matches!(failure.error, WatchError::Request(RequestError::Unreachable(_)));
     failure.kind == ObjectKind::Nodes && failure.stale && !is_unreachable
 }

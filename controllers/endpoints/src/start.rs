@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use service_client::objects::ObjectKind::{Endpoints, Nodes, Pods, Services, Slices};
-use service_client::objects::{Lenient, ObjectKind, Read, Watched, WatchedNode, WatchedPod};
+use service_client::objects::{Lenient, ObjectKind, Read, Watched, WatchedPod};
 use service_client::text::Text;
 use service_client::watch::stream::WatchEvent;
 use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::index::oddities::Oddities;
+use service_controllers_runtime::index::anomalies::Anomalies;
 use service_controllers_runtime::index::sizes::Sizes;
+use service_controllers_runtime::report::metrics::Measured;
 use service_controllers_runtime::startup::{Runtime, Watch};
 
 use crate::context::Context;
@@ -31,16 +32,11 @@ pub struct EndpointControllers {
 }
 
 impl EndpointControllers {
-    /// The grace period of [`Self::log_upstream_history`].
+    /// The default grace period of [`Self::log_upstream_history`].
     pub const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 
-    /// [`Self::with_options`] with the default options.
-    pub fn add_to(runtime: &mut Runtime, max_per_slice: usize, max_per_subset: usize) -> Self {
-        Self::with_options(runtime, max_per_slice, max_per_subset, EndpointOptions::default())
-    }
-
     /// Adds the controllers that have a queue in `runtime`, and starts the watches that they need.
-    pub fn with_options(
+    pub fn add_to(
         runtime: &mut Runtime,
         max_per_slice: usize,
         max_per_subset: usize,
@@ -74,7 +70,7 @@ impl EndpointControllers {
         let mut this = Self { context, watches: Vec::new() };
         if slices || endpoints || mirrors {
             this.watch(runtime, |state, service| {
-                state.apply_watched_service(&service);
+                state.apply_service(&service);
                 false
             });
         }
@@ -86,9 +82,8 @@ impl EndpointControllers {
         }
         if slices || endpoints {
             let health = runtime.metrics().watches().health().clone();
-            let nodes = this.watch(runtime, |state, watched: WatchedNode| {
-                state.index.apply_kubelet(&watched);
-                state.apply_node(&watched.node);
+            let nodes = this.watch(runtime, |state, node| {
+                state.apply_node(&node);
                 false
             });
             runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health, nodes));
@@ -129,12 +124,8 @@ impl EndpointControllers {
     }
 
     /// Makes the EndpointSlice controller log the history of each Service in shadow mode, while upstream writes the slices.
-    pub fn log_upstream_history(&self) {
-        self.log_upstream_history_with(Self::DEFAULT_GRACE);
-    }
-
-    /// The same, with the time for which the slices may differ from the pods before they are logged as out of date.
-    pub fn log_upstream_history_with(&self, grace: Duration) {
+    /// The slices may differ from the pods for `grace` before they are logged as out of date.
+    pub fn log_upstream_history(&self, grace: Duration) {
         self.context.state.lock().log.follow_upstream(self.watches_of(&[Services, Slices, Pods]), grace);
     }
 
@@ -150,48 +141,39 @@ impl EndpointControllers {
     pub fn take_over(&self) {
         self.context.state.lock().relists.request(|_| true);
     }
+}
 
-    /// The sizes of the caches.
-    #[must_use]
-    pub fn sizes(&self) -> Sizes {
+impl Measured for EndpointControllers {
+    fn sizes(&self) -> Sizes {
         self.context.state.lock().index.sizes(self.context.max_per_slice, self.context.max_per_subset)
     }
 
-    /// Counts the Services whose endpoints are kept during a node disruption.
-    #[must_use]
-    pub fn services_with_kept_endpoints(&self) -> usize {
+    fn services_with_kept_endpoints(&self) -> usize {
         kept::count_services(&self.context.state.lock())
     }
 
-    /// The namespace and name of each Service that is down. There are none while a watch that would show a recovery is failing.
-    #[must_use]
-    pub fn services_down(&self) -> Vec<(Text, Text)> {
+    /// There are none while a watch that would show a recovery is failing.
+    fn services_down(&self) -> Vec<(Text, Text)> {
         if self.watches_of(&[Services, Slices, Pods]).iter().any(Watch::is_failing) {
             return Vec::new();
         }
         self.context.state.lock().log().services_down()
     }
 
-    /// Counts the silent Nodes.
-    #[must_use]
-    pub fn silent_nodes(&self) -> usize {
+    fn silent_nodes(&self) -> usize {
         self.context.state.lock().index.silent_nodes()
     }
 
-    /// Counts the Nodes that renew their Lease but did not accept their last check.
-    #[must_use]
-    pub fn unprotected_nodes(&self) -> usize {
+    fn unprotected_nodes(&self) -> usize {
         self.context.state.lock().index.unprotected_nodes()
     }
 
-    /// Counts anomalies: selected pods that are not published as endpoints, and Services whose slices and Endpoints disagree.
-    #[must_use]
-    pub fn oddities(&self) -> Oddities {
+    fn anomalies(&self) -> Anomalies {
         let namespaces: Vec<Text> = self.context.state.lock().index.namespaces.keys().cloned().collect();
-        let mut found = Oddities::default();
+        let mut found = Anomalies::default();
         for namespace in namespaces {
             // The lock is released between namespaces, so that watch events can be handled meanwhile.
-            self.context.state.lock().index.count_oddities(&namespace, &mut found);
+            self.context.state.lock().index.count_anomalies(&namespace, &mut found);
         }
         found
     }

@@ -88,7 +88,7 @@ impl State {
 
     /// Returns the cache that must be relisted before this key can be reconciled, if any.
     pub(crate) fn blocker(&self, key: &Key, urgency: Urgency) -> Option<&Awaited> {
-        let is_removal = urgency == Urgency::REMOVAL;
+        let is_removal = urgency == Urgency::Removal;
         self.relists.blocker(key.controller, is_removal, || {
             let stored = match key.controller {
                 Controller::Endpoints => self.endpoints(key).map(|object| object.version),
@@ -145,7 +145,7 @@ impl State {
     /// The reconcile is debounced, because manual edits often come in series, and the object may have been deleted together with its
     /// Service.
     pub(crate) fn changed_by_others(&mut self, key: &Key, object: &Observed) {
-        let item = |event| WorkItem::new(key.clone(), Urgency::DEBOUNCED, event);
+        let item = |event| WorkItem::new(key.clone(), Urgency::Debounced, event);
         if key.controller != Controller::Endpoints {
             let event = if object.is_gone { Event::SliceDeleted } else { Event::SliceChanged };
             self.enqueue(item(event).about(Some(&object.name)));

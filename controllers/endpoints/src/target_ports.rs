@@ -4,13 +4,7 @@ use std::sync::Arc;
 
 use service_controllers_runtime::controller::Controller;
 
-use crate::cache::{NamedPort, Pod, Port, Ports, Service, ServicePort, TargetPort};
-
-/// Resolves the `targetPort` of a Service's port on a pod with these named ports.
-#[must_use]
-pub fn number(port: &ServicePort, named: &[NamedPort]) -> Option<i32> {
-    port.target_number(named)
-}
+use crate::cache::{Pod, Port, Ports, Service, TargetPort};
 
 /// Resolves all ports of a Service on a pod. Named target ports that the pod does not have are omitted.
 #[must_use]
@@ -19,7 +13,7 @@ pub fn resolve(service: &Service, pod: &Pod) -> Ports {
         .ports
         .iter()
         .filter_map(|port| {
-            number(port, &pod.named_ports).map(|number| Port {
+            port.target_number(&pod.named_ports).map(|number| Port {
                 name: port.name.clone(),
                 protocol: port.protocol,
                 port: Some(number),
@@ -40,7 +34,7 @@ pub(crate) fn warn_of_missing(service: &Service, pods: &[&Arc<Pod>]) {
     for port in &service.ports {
         let TargetPort::Name(name) = &port.target else { continue };
         let mut without_port =
-            pods.iter().filter(|pod| pod.can_be_endpoint() && number(port, &pod.named_ports).is_none());
+            pods.iter().filter(|pod| pod.can_be_endpoint() && port.target_number(&pod.named_ports).is_none());
         let Some(first) = without_port.next() else { continue };
         let names: Vec<String> =
             first.named_ports.iter().map(|port| format!("{}/{}", port.name, port.protocol.name())).collect();

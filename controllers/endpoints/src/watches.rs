@@ -5,7 +5,7 @@ use std::sync::Arc;
 use service_client::keys::OVER_CAPACITY;
 use service_client::objects::{
     EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodDetails, PodWire, ServiceWire, SliceWire,
-    TrafficPolicies, WatchedPod, WatchedService,
+    WatchedPod,
 };
 use service_client::text::Text;
 use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager};
@@ -13,7 +13,8 @@ use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::effect::Effect;
 use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::index::pods::PodChange;
-use service_controllers_runtime::index::{Home, NodeChange, PodUpdate, ServiceChange};
+use service_controllers_runtime::index::slices::ManagedSlice;
+use service_controllers_runtime::index::{NodeChange, PodUpdate, ServiceChange, SliceOwner};
 use service_controllers_runtime::reconcile::WorkItem;
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::report::trigger::Event;
@@ -81,12 +82,12 @@ impl State {
                 Effect::of(change)
             };
             let urgency = match effect {
-                _ if may_remove => Some(Urgency::REMOVAL),
+                _ if may_remove => Some(Urgency::Removal),
                 Effect::None => continue,
                 // A new transition time alone changes no endpoint, so no reconcile is needed. The next plan reads that time.
-                Effect::TIMESTAMP_ONLY => None,
-                Effect::RECONCILE_ONLY | Effect::UPDATE => Some(Urgency::UPDATE),
-                Effect::REMOVAL => Some(Urgency::REMOVAL),
+                Effect::TimestampOnly => None,
+                Effect::ReconcileOnly | Effect::Update => Some(Urgency::Update),
+                Effect::Removal => Some(Urgency::Removal),
             };
             for controller in POD_CONTROLLERS {
                 if self.running.contains(&controller) {
@@ -99,7 +100,7 @@ impl State {
                         continue;
                     }
                     let is_ready =
-                        effect == Effect::UPDATE && change.new.as_ref().is_some_and(|pod| pod.ready);
+                        effect == Effect::Update && change.new.as_ref().is_some_and(|pod| pod.ready);
                     let mut item = WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
                     item.is_first_endpoint = is_ready && !self.has_ready_endpoint(&item.key);
                     self.work.push(item);
@@ -151,23 +152,10 @@ impl State {
         }
     }
 
-    pub(crate) fn apply_watched_service(&mut self, watched: &WatchedService) {
-        self.apply_service(&watched.service, watched.policies);
-        let name = self.index.names(&watched.service.metadata.namespace, &watched.service.metadata.name);
-        self.log().routing_seen(&name, watched);
-    }
-
-    pub(crate) fn apply_service(&mut self, service: &ServiceWire, policies: TrafficPolicies) {
-        let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
-        let old_details = self.index.service_details(namespace, name).cloned();
-        let change = self.index.apply_service_with(service, policies);
-        if self.index.service_details(namespace, name) != old_details.as_ref() {
-            for controller in POD_CONTROLLERS {
-                let key = Key::new(controller, &change.namespace, &change.name);
-                self.keys.entry(key).and_modify(KeyState::plan_all_pods);
-            }
-        }
+    pub(crate) fn apply_service(&mut self, service: &ServiceWire) {
+        let change = self.index.apply_service(service);
         self.service_changed(&change, cache::version(&service.metadata));
+        self.log().routing_seen(&(change.namespace, change.name), &service.spec);
     }
 
     fn service_changed(&mut self, change: &ServiceChange, version: u64) {
@@ -208,26 +196,22 @@ impl State {
             (Text::from(slice.metadata.namespace.as_str()), cache::version(&slice.metadata));
         self.log().slice_seen(&namespace, &slice);
         let change = self.index.apply_slice(slice);
-        // A slice's `home` is its manager and its Service. If a label change gives the slice a new home, it counts as deleted from the
-        // old home.
-        if let Some((home, old)) = change.left.and_then(|left| Some((left.home, left.old?))) {
-            self.log().slice_changed(&namespace, &home, (Some(&old), None), version);
-            self.slice_changed(&namespace, &home, &Observed { version, is_gone: true, ..observed(&old) });
+        // If a label change gives the slice a new manager or Service, it counts as deleted for the old one.
+        if let Some((owner, old)) = change.left {
+            self.log().slice_changed(&namespace, &owner, (Some(&old), None), version);
+            self.slice_changed(&namespace, &owner, &Observed { version, is_gone: true, ..observed(&old) });
         }
-        let Some((home, old, new)) = change.kept.and_then(|kept| Some((kept.home, kept.old, kept.new?)))
-        else {
-            return false;
-        };
+        let Some(ManagedSlice { owner, old, new }) = change.managed else { return false };
         let is_changed = old.as_ref().is_none_or(|old| {
             (&old.endpoints, &old.ports, &old.labels, &old.owners, old.deleting)
                 != (&new.endpoints, &new.ports, &new.labels, &new.owners, new.deleting)
         });
-        self.log().slice_changed(&namespace, &home, (old.as_ref(), Some(&new)), version);
-        self.slice_changed(&namespace, &home, &Observed { is_changed, ..observed(&new) });
+        self.log().slice_changed(&namespace, &owner, (old.as_ref(), Some(&new)), version);
+        self.slice_changed(&namespace, &owner, &Observed { is_changed, ..observed(&new) });
         old.is_some_and(|old| old.version > new.version)
     }
 
-    fn slice_changed(&mut self, namespace: &Text, (manager, service): &Home, slice: &Observed) {
+    fn slice_changed(&mut self, namespace: &Text, (manager, service): &SliceOwner, slice: &Observed) {
         let (managing_controller, other) = match manager {
             SliceManager::Slices => (Controller::Slices, Controller::Mirrors),
             SliceManager::Mirrors => (Controller::Mirrors, Controller::Slices),
@@ -243,7 +227,7 @@ impl State {
         let other = Key::new(other, namespace, service);
         if slice.is_changed && !cached_slices(&self.index, &other).is_empty() {
             self.enqueue(
-                WorkItem::new(other, Urgency::DEBOUNCED, Event::SliceChanged).about(Some(&slice.name)),
+                WorkItem::new(other, Urgency::Debounced, Event::SliceChanged).about(Some(&slice.name)),
             );
         }
     }
@@ -267,7 +251,7 @@ impl State {
         );
         if is_restored && self.index.service(&namespace, &key.name).is_some() {
             self.source_changed(&key);
-            self.enqueue(WorkItem::new(key.clone(), Urgency::DEBOUNCED, Event::EndpointsChanged));
+            self.enqueue(WorkItem::new(key.clone(), Urgency::Debounced, Event::EndpointsChanged));
         }
         if is_changed || is_new_version {
             self.enqueue_mirror(key, Event::EndpointsChanged);
@@ -310,18 +294,17 @@ impl State {
             }
             ObjectKind::Slices => {
                 self.log().set_external((namespace.clone(), name.clone()), None);
-                if let Some((home, Some(old))) = self.index.slice_gone(&namespace, &name) {
-                    self.log().slice_changed(&namespace, &home, (Some(&old), None), version);
+                if let Some((owner, old)) = self.index.delete_slice(&namespace, &name) {
+                    self.log().slice_changed(&namespace, &owner, (Some(&old), None), version);
                     self.slice_changed(
                         &namespace,
-                        &home,
+                        &owner,
                         &Observed { version, is_gone: true, ..observed(&old) },
                     );
                 }
             }
             ObjectKind::Endpoints => {
-                if let Some(uid) = self.index.endpoints(&namespace, &name).map(|old| old.uid.clone()) {
-                    self.index.endpoints_gone(&namespace, &name);
+                if let Some(EndpointsObject { uid, .. }) = self.index.delete_endpoints(&namespace, &name) {
                     let key = Key::new(Controller::Endpoints, &namespace, &name);
                     let object = Observed {
                         name,

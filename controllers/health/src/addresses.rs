@@ -14,8 +14,7 @@ use service_controllers_runtime::sockets::is_special;
 
 /// Why an address is not probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum Refusal {
+pub enum Rejection {
     /// The address is special, such as a loopback address, and never belongs to another host.
     #[error("is a loopback, link-local, multicast or otherwise special address")]
     Special,
@@ -28,11 +27,11 @@ pub enum Refusal {
 }
 
 /// Returns the reason to refuse probes of an address, if any. It does not check whether the cluster itself uses the address.
-pub fn refusal(address: IpAddr, allowed: &[IpNet]) -> Option<Refusal> {
+pub fn rejection(address: IpAddr, allowed: &[IpNet]) -> Option<Rejection> {
     if is_special(address) {
-        return Some(Refusal::Special);
+        return Some(Rejection::Special);
     }
-    (!allowed.iter().any(|net| net.contains(&address))).then_some(Refusal::NotAllowed)
+    (!allowed.iter().any(|net| net.contains(&address))).then_some(Rejection::NotAllowed)
 }
 
 /// An object that has addresses inside the cluster.
@@ -94,10 +93,10 @@ impl Addresses {
         &self.allowed
     }
 
-    pub(crate) fn refusal(&self, address: IpAddr) -> Option<Refusal> {
+    pub(crate) fn rejection(&self, address: IpAddr) -> Option<Rejection> {
         let mut enclosing = std::iter::successors(Some(IpNet::from(address)), IpNet::supernet);
-        refusal(address, &self.allowed)
-            .or(enclosing.any(|net| self.internal.contains_key(&net)).then_some(Refusal::Internal))
+        rejection(address, &self.allowed)
+            .or(enclosing.any(|net| self.internal.contains_key(&net)).then_some(Rejection::Internal))
     }
 
     /// Applies an event, and returns the addresses and CIDRs that were added or removed.
@@ -150,12 +149,16 @@ mod tests {
         for special in
             ["127.0.0.2", "169.254.0.9", "0.0.0.0", "224.0.0.1", "::", "::1", "fe80::1", "::ffff:192.0.2.1"]
         {
-            assert_eq!(refusal(special.parse().unwrap(), &everything), Some(Refusal::Special), "{special}");
+            assert_eq!(
+                rejection(special.parse().unwrap(), &everything),
+                Some(Rejection::Special),
+                "{special}"
+            );
         }
         let ordinary = "192.0.2.1".parse().unwrap();
         assert_eq!(
-            [refusal(ordinary, &everything), refusal(ordinary, &[])],
-            [None, Some(Refusal::NotAllowed)]
+            [rejection(ordinary, &everything), rejection(ordinary, &[])],
+            [None, Some(Rejection::NotAllowed)]
         );
     }
 }

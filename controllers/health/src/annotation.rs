@@ -17,7 +17,6 @@ const MAX_VALUE: u32 = 86_400;
 
 /// Why a slice is not checked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidCheck {
     /// The annotation is too long.
     #[error("it is longer than {MAX_BYTES} bytes")]

@@ -10,8 +10,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_client::objects::Lenient;
 use service_client::text::Text;
 use service_client::watch::cache::Cache;
+use service_client::watch::cache::ObjectName;
 use service_client::watch::stream::WatchEvent;
-use service_controllers_runtime::controller::ObjectName;
 use service_controllers_runtime::reconcile::{WorkItem, WorkQueue, pacing::Urgency};
 use service_controllers_runtime::report::trigger::Event;
 

@@ -8,10 +8,12 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use parking_lot::Mutex;
-use service_client::api::{Answer, Resource};
+use service_client::api::RequestResult;
+use service_client::objects::ObjectKind;
 use service_client::objects::PodWire;
+use service_client::watch::cache::ObjectName;
 use service_client::watch::stream::Selectors;
-use service_controllers_runtime::controller::{ControllerId, ObjectName};
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
 use service_controllers_runtime::startup::Runtime;
 
@@ -27,7 +29,6 @@ const LIMITED_RETRY: Duration = Duration::from_secs(30);
 
 /// The settings of endpoint-health-controller.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Settings {
     /// The only addresses that may be probed.
     pub cidrs: Vec<IpNet>,
@@ -37,7 +38,7 @@ pub struct Settings {
 
 /// Adds the controller and its watches to `runtime`.
 pub fn add_to(runtime: &mut Runtime, Settings { cidrs, metrics }: Settings) {
-    let queue = runtime.add_queue(ControllerId::EndpointHealth, CONCURRENCY, Duration::ZERO);
+    let queue = runtime.add_queue(Controller::EndpointHealth, CONCURRENCY, Duration::ZERO);
     let caches = Arc::new(Mutex::new(Caches::new(cidrs, Arc::clone(&queue))));
     runtime.follow_kind(Selectors::default(), &caches, Caches::slice_event);
     runtime.follow_kind(Selectors::default(), &caches, Caches::service_event);
@@ -46,11 +47,11 @@ pub fn add_to(runtime: &mut Runtime, Settings { cidrs, metrics }: Settings) {
     runtime.follow_kind(Selectors::default(), &caches, Caches::address_event::<ServiceCIDR>);
     let controller = HealthController {
         caches,
-        probers: Mutex::new(Probers::new(Arc::clone(&queue), metrics.clone())),
+        probers: Mutex::new(Probers::new(queue, metrics.clone())),
         reporter: Reporter::new(metrics),
         patcher: runtime.patcher(),
     };
-    runtime.add_reconciler(queue, controller);
+    runtime.add_controller(Controller::EndpointHealth, controller);
 }
 
 struct HealthController {
@@ -61,13 +62,13 @@ struct HealthController {
     patcher: Patcher,
 }
 
-impl Reconciler<ObjectName> for HealthController {
+impl Reconciler for HealthController {
     fn enqueue_all(&self) {
         self.caches.lock().enqueue_all();
     }
 
-    async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
-        let service = attempt.key();
+    async fn reconcile(&self, attempt: &Attempt) -> Outcome {
+        let service = attempt.object();
         let plan = {
             // The lock is held from planning until the probers are updated, so that two Services cannot both take the remaining probe
             // capacity of their namespace.
@@ -96,13 +97,13 @@ impl HealthController {
         })
     }
 
-    async fn write(&self, attempt: &Attempt<ObjectName>, patch: &SlicePatch) -> Answer<()> {
+    async fn write(&self, attempt: &Attempt, patch: &SlicePatch) -> RequestResult<()> {
         let slice = &*patch.slice;
         attempt.decided(|| patch.summary.clone());
         let name = ObjectName::of(&slice.metadata);
         // The watch can deliver the patch before the response arrives, so the patch is recorded before it is sent.
         let is_newly_recorded = self.caches.lock().patched.insert(name.clone());
-        let stored = self.patcher.merge(attempt, (Resource::Slices, slice), None, patch.body.clone()).await;
+        let stored = self.patcher.merge(attempt, (ObjectKind::Slices, slice), None, patch.body.clone()).await;
         if is_newly_recorded && stored != Ok(true) {
             self.caches.lock().patched.remove(&name);
         }

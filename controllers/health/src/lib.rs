@@ -33,6 +33,6 @@ mod probers;
 mod report;
 mod slice;
 
-pub use addresses::{Refusal, refusal};
+pub use addresses::{Rejection, rejection};
 pub use controller::{Settings, add_to};
 pub use metrics::HealthMetrics;

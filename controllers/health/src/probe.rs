@@ -44,7 +44,7 @@ fn classify(error: &io::Error) -> ProbeResult {
         ConnectError::NoSourceAddress => ProbeResult::NotSent(LocalError::NoSourceAddress),
         ConnectError::Refused => ProbeResult::Failed(Failure::Refused),
         ConnectError::Timeout => ProbeResult::Failed(Failure::Timeout),
-        _ => ProbeResult::Failed(Failure::Unreachable),
+        ConnectError::Unreachable => ProbeResult::Failed(Failure::Unreachable),
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use service_client::text::Text;
-use service_controllers_runtime::controller::ObjectName;
+use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::reconcile::{WorkItem, WorkQueue, pacing::Urgency};
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -153,7 +153,7 @@ impl Task {
             // A failed probe is urgent if `failureThreshold` is above 1. Other results are debounced, because the Service's other endpoints
             // are probed at the same time, and their results could still change which conditions are written.
             let is_urgent = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
-            let urgency = if is_urgent { Urgency::REMOVAL } else { Urgency::DEBOUNCED };
+            let urgency = if is_urgent { Urgency::Removal } else { Urgency::Debounced };
             let mut item = WorkItem::new(self.service.clone(), urgency, Event::Time);
             item.detail = Some("a probe's result changed".into());
             self.queue.enqueue(item);

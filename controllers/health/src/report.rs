@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
-use service_controllers_runtime::controller::ObjectName;
+use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::reconcile::Attempt;
-use service_controllers_runtime::report::note::ObjectEvent;
+use service_controllers_runtime::report::events::ObjectEvent;
 
 use crate::health::Failure;
 use crate::metrics::HealthMetrics;
@@ -32,15 +32,15 @@ impl Reporter {
         Self { metrics, reported: Mutex::default() }
     }
 
-    pub(crate) fn report(&self, attempt: &Attempt<ObjectName>, plan: &Plan) {
-        let service = attempt.key();
+    pub(crate) fn report(&self, attempt: &Attempt, plan: &Plan) {
+        let service = attempt.object();
         let before = self.replace(service, plan);
         for warning in &plan.warnings {
-            attempt.warn_about_object(warning_event(service, warning));
+            attempt.warn(warning_event(service, warning), &warning.message);
         }
         for notice in resolved(&before.warnings, plan) {
             let slice = EndpointSlice { metadata: metadata(service, &notice), ..EndpointSlice::default() };
-            attempt.event(ObjectEvent::normal(&slice, notice.reason, notice.message));
+            attempt.emit(ObjectEvent::normal(&slice, notice.reason, notice.message));
         }
         for endpoint in &before.unhealthy {
             self.metrics.unhealthy.remove(&labels(service, *endpoint));

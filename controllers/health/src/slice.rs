@@ -7,9 +7,10 @@ use ipnet::IpNet;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use service_client::keys;
 use service_client::text::Text;
-use service_controllers_runtime::controller::{ControllerId, ObjectName};
+use service_client::watch::cache::ObjectName;
+use service_controllers_runtime::controller::Controller;
 
-use crate::addresses::refusal;
+use crate::addresses::rejection;
 use crate::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
 
 /// The cached form of a slice. Most slices have no health check, and matter only because they can add endpoints to a checked Service.
@@ -37,7 +38,7 @@ impl Slice {
         let label = |key: &str| slice.metadata.labels.as_ref()?.get(key).map(String::as_str);
         let ready = || endpoints(&slice).iter().filter(|endpoint| is_ready(endpoint));
         let ready_in_cidrs: Vec<IpAddr> =
-            ready().filter_map(address).filter(|address| refusal(*address, allowed).is_none()).collect();
+            ready().filter_map(address).filter(|address| rejection(*address, allowed).is_none()).collect();
         let is_relevant = annotation(&slice, HEALTH_CHECK).is_some()
             || annotation(&slice, ORIGINAL_CONDITIONS).is_some()
             || owns_endpoints(&slice);
@@ -66,7 +67,7 @@ pub(crate) fn annotation<'a>(slice: &'a EndpointSlice, key: &str) -> Option<&'a 
 /// Whether this controller is the field manager of the slice's endpoints, because it was the last to change them.
 pub(crate) fn owns_endpoints(slice: &EndpointSlice) -> bool {
     slice.metadata.managed_fields.iter().flatten().any(|entry| {
-        entry.manager.as_deref() == Some(ControllerId::EndpointHealth.name())
+        entry.manager.as_deref() == Some(Controller::EndpointHealth.name())
             && entry.fields_v1.as_ref().is_some_and(|fields| fields.0.get("f:endpoints").is_some())
     })
 }

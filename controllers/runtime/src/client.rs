@@ -7,24 +7,21 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use http::{Extensions, HeaderValue, Method, Request, header};
 use kube::client::Body;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use service_client::protobuf::{ContentType, PROTOBUF_REJECTED};
-use service_client::status::PROTOBUF_METADATA;
+use service_client::metrics::RequestMetrics;
+use service_client::protobuf::ContentType;
+use service_client::status::{PROTOBUF_METADATA, request_error};
 
-use crate::api::{Answer, ApiServer, Reply, ReplyMeta, RequestError, Resource, Verb, Write};
+use crate::api::{RequestError, RequestResult, Verb, Write};
 use crate::keys;
 use crate::leadership::Leadership;
 use crate::objects::partial;
 use crate::objects::{EndpointsWire, MetaWire, SliceWire};
-use crate::report::metrics::RequestMetrics;
 use crate::requests::RequestLayer;
-
-pub use service_client::status::{METADATA, request_error, request_error_of, retry_after};
+use service_client::objects::ObjectKind;
 
 const JSON: HeaderValue = HeaderValue::from_static(ContentType::Json.as_str());
 const ACCEPT_METADATA: HeaderValue = HeaderValue::from_static(PROTOBUF_METADATA);
@@ -32,7 +29,6 @@ const USER_AGENT: HeaderValue = HeaderValue::from_static(keys::USER_AGENT);
 
 /// The response extension with which shadow mode signals that it withholds all writes.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct WritesWithheld;
 
 /// An API server reached through kube's client.
@@ -62,13 +58,13 @@ impl KubeApi {
 
     /// Makes the client record in `metrics` how long its requests wait for the rate limit.
     #[must_use]
-    pub fn counted(mut self, metrics: RequestMetrics) -> Self {
+    pub(crate) fn counted(mut self, metrics: RequestMetrics) -> Self {
         self.requests.metrics = metrics;
         self
     }
 
     /// Makes the client use protobuf even for its first write. Call this if the server is already known to respond in protobuf.
-    pub fn expect_protobuf(&self) {
+    pub(crate) fn expect_protobuf(&self) {
         self.offers_protobuf.store(true, Relaxed);
     }
 
@@ -96,21 +92,37 @@ impl KubeApi {
         self.requests.shadow.get().is_some()
     }
 
+    /// The preferred encoding of created and updated objects. JSON is always accepted.
+    #[must_use]
+    pub fn content_type(&self) -> ContentType {
+        let usable = self.offers_protobuf.load(Relaxed) && !self.rejects_protobuf.load(Relaxed);
+        // Shadow mode needs the writes in JSON to compare them with the stored objects.
+        if usable && !self.writes_are_withheld() { ContentType::Protobuf } else { ContentType::Json }
+    }
+
     /// Sends the write that `encode` builds. Returns the stored metadata, including anything that admission added.
     ///
     /// If the server rejects protobuf, this and all later writes are sent as JSON.
-    pub async fn store(&self, encode: impl Fn(ContentType) -> Answer<Write>) -> Answer<MetaWire> {
+    pub async fn store(
+        &self,
+        encode: impl Fn(ContentType) -> RequestResult<Write>,
+    ) -> RequestResult<MetaWire> {
         let write = encode(self.content_type())?;
-        match self.send_write(&write).await {
+        match self.write(&write).await {
             Err(error) if is_rejected_protobuf(&write, &error) => {
-                self.send_write(&encode(ContentType::Json)?).await
+                self.write(&encode(ContentType::Json)?).await
             }
             response => response,
         }
     }
 
-    async fn send_write(&self, write: &Write) -> Answer<MetaWire> {
-        let mut path = write.resource.path(write.namespace.as_deref());
+    /// Sends a write that is already encoded, and returns the stored metadata.
+    pub async fn write(&self, write: &Write) -> RequestResult<MetaWire> {
+        // Events describe changes that were made, and shadow mode makes none.
+        if write.resource == ObjectKind::Events && self.writes_are_withheld() {
+            return Ok(MetaWire::default());
+        }
+        let mut path = write.resource.path_in(write.namespace.as_deref());
         if let Some(name) = &write.name {
             path.extend(["/", name]);
         }
@@ -127,7 +139,7 @@ impl KubeApi {
         let response =
             self.send(method, path, content_type, write.body.clone()).await.inspect_err(|error| {
                 if is_rejected_protobuf(write, error) && !self.rejects_protobuf.swap(true, Relaxed) {
-                    tracing::info!("{PROTOBUF_REJECTED}; sending JSON");
+                    tracing::info!("the API server rejects protobuf requests; sending JSON");
                 }
             })?;
         // Only the metadata is decoded. The rest of the response repeats the request, and the watch delivers it anyway.
@@ -145,7 +157,7 @@ impl KubeApi {
     }
 
     /// Reads the JSON at a path.
-    pub async fn get(&self, path: String) -> Answer<Bytes> {
+    pub async fn get(&self, path: String) -> RequestResult<Bytes> {
         self.send(Method::GET, path, "", Bytes::new()).await
     }
 
@@ -155,7 +167,7 @@ impl KubeApi {
         path: String,
         media_type: &'static str,
         body: Bytes,
-    ) -> Answer<Bytes> {
+    ) -> RequestResult<Bytes> {
         let accept = if method == Method::POST || method == Method::PUT { ACCEPT_METADATA } else { JSON };
         let mut request = Request::builder()
             .method(method)
@@ -165,7 +177,8 @@ impl KubeApi {
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
         }
-        let request = request.body(Body::from(body)).map_err(RequestError::unencodable)?;
+        let request =
+            request.body(Body::from(body)).map_err(|error| RequestError::Unencodable(error.to_string()))?;
         let response = self.requests.send(request).await?;
         if !response.status().is_success() {
             return Err(request_error(response.status(), None, response.body()));
@@ -173,19 +186,26 @@ impl KubeApi {
         Ok(response.into_body())
     }
 
-    async fn read<T: DeserializeOwned>(&self, path: String) -> Answer<T> {
+    async fn read<T: DeserializeOwned>(&self, path: String) -> RequestResult<T> {
         serde_json::from_slice(&self.get(path).await?).map_err(invalid_response)
     }
 
-    async fn slices(&self, namespace: &str, selector: &str) -> Answer<Vec<SliceWire>> {
+    /// Lists all slices that are labeled with the name of a Service.
+    pub async fn slices_of(&self, namespace: &str, service: &str) -> RequestResult<Vec<SliceWire>> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct List {
             items: Vec<SliceWire>,
         }
-        let path = Resource::Slices.path(Some(namespace));
-        let list: List = self.read(format!("{path}?{selector}")).await?;
+        let path = ObjectKind::Slices.path_in(Some(namespace));
+        let list: List =
+            self.read(format!("{path}?labelSelector=kubernetes.io%2Fservice-name%3D{service}")).await?;
         Ok(list.items)
+    }
+
+    /// Reads an `Endpoints` object.
+    pub async fn endpoints(&self, namespace: &str, name: &str) -> RequestResult<EndpointsWire> {
+        self.read(format!("{}/{name}", ObjectKind::Endpoints.path_in(Some(namespace)))).await
     }
 }
 
@@ -214,57 +234,6 @@ fn invalid_response(error: impl std::fmt::Display) -> RequestError {
     RequestError::Unknown(format!("invalid response: {error}"))
 }
 
-impl ApiServer for KubeApi {
-    fn content_type(&self) -> ContentType {
-        let usable = self.offers_protobuf.load(Relaxed) && !self.rejects_protobuf.load(Relaxed);
-        // Shadow mode needs the writes in JSON to compare them with the stored objects.
-        if usable && !self.writes_are_withheld() { ContentType::Protobuf } else { ContentType::Json }
-    }
-
-    fn write<'a>(&'a self, write: &'a Write) -> BoxFuture<'a, Answer<Reply>> {
-        async move {
-            // Events describe changes that were made, and shadow mode makes none.
-            if write.resource == Resource::Events && self.writes_are_withheld() {
-                return Ok(Reply::default());
-            }
-            match self.send_write(write).await {
-                Ok(MetaWire { name, uid, resource_version, generation, .. }) => {
-                    Ok(Reply { metadata: ReplyMeta { name, uid, resource_version, generation } })
-                }
-                // The caller encodes its next attempt as JSON.
-                Err(error) if is_rejected_protobuf(write, &error) => {
-                    Err(RequestError::protobuf_rejected(&error))
-                }
-                Err(error) => Err(error),
-            }
-        }
-        .boxed()
-    }
-
-    fn slices_of<'a>(
-        &'a self,
-        namespace: &'a str,
-        service: &'a str,
-    ) -> BoxFuture<'a, Answer<Vec<SliceWire>>> {
-        let selector = format!("labelSelector=kubernetes.io%2Fservice-name%3D{service}");
-        async move { self.slices(namespace, &selector).await }.boxed()
-    }
-
-    fn slice<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Answer<Option<SliceWire>>> {
-        // The controllers' RBAC role allows `list`, but not `get`.
-        let selector = format!("fieldSelector=metadata.name%3D{name}");
-        async move { Ok(self.slices(namespace, &selector).await?.into_iter().next()) }.boxed()
-    }
-
-    fn endpoints<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Answer<EndpointsWire>> {
-        async move {
-            let path = format!("{}/{name}", Resource::Endpoints.path(Some(namespace)));
-            self.read(path).await
-        }
-        .boxed()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -273,16 +242,17 @@ mod tests {
 
     use http::StatusCode;
     use parking_lot::Mutex;
+    use service_client::status::request_error_of;
     use tokio::time::Instant;
 
     use super::*;
     use crate::leadership::{Moment, NotLeading};
-    use crate::report::look;
+    use crate::report::clock;
 
     fn update() -> Write {
         Write {
             verb: Verb::Update,
-            resource: Resource::Slices,
+            resource: ObjectKind::Slices,
             namespace: Some("n".into()),
             name: Some("s".into()),
             status: false,
@@ -306,20 +276,15 @@ mod tests {
         };
         let client = kube::Client::new(service, "default");
         let api = KubeApi::new(client, 0.0, 0, Leadership::without_election());
-        let ids = look::ReconcileIds::default();
-        let clock = |traced| look::ReconcileClock {
-            id: ids.next(),
-            traced,
-            begun: Instant::now(),
-            planning: Duration::ZERO,
-        };
+        let ids = clock::ReconcileIds::default();
+        let clock = |traced| clock::ReconcileClock { id: ids.next(), traced, begun: Instant::now() };
         let (sampled, other, write) = (clock(true), clock(false), update());
-        sampled.trace(look::WRITES, api.write(&write)).await.unwrap();
+        sampled.trace(clock::WRITES, api.write(&write)).await.unwrap();
         other.trace(0, api.write(&write)).await.unwrap();
         let parent = |span_index| {
             Some(format!("00-{:032x}-{:016x}-01", sampled.id.number(), sampled.id.span(span_index)))
         };
-        assert_eq!(*seen.lock(), [parent(look::WRITES), None]);
+        assert_eq!(*seen.lock(), [parent(clock::WRITES), None]);
     }
 
     #[tokio::test]
@@ -335,10 +300,7 @@ mod tests {
         for verb in [Verb::Create, Verb::Update] {
             let result = api_returning("{}").write(&write(verb)).await;
             assert!(matches!(result, Err(RequestError::Unknown(_))), "{result:?}");
-            assert_eq!(
-                api_returning(stored).write(&write(verb)).await.unwrap().metadata.resource_version,
-                "7"
-            );
+            assert_eq!(api_returning(stored).write(&write(verb)).await.unwrap().resource_version, "7");
         }
         assert!(
             api_returning(r#"{"kind":"Status","metadata":{}}"#).write(&write(Verb::Delete)).await.is_ok()
@@ -359,11 +321,9 @@ mod tests {
         assert_eq!(api.content_type(), ContentType::Json);
         api.write(&update()).await.unwrap();
         assert_eq!(api.content_type(), ContentType::Protobuf);
-        let error = api.write(&in_protobuf).await.unwrap_err();
-        assert!(matches!(error, RequestError::Busy { .. }), "the write must be retried: {error}");
-        let failures_before_report = crate::report::cause::Cause::of(&error).worth_telling();
-        assert!(failures_before_report > 1, "a single rejection must not be reported as an outage: {error}");
-        api.write(&update()).await.unwrap();
+        let encode =
+            |encoding| Ok(if encoding == ContentType::Json { update() } else { in_protobuf.clone() });
+        api.store(encode).await.expect("the write must be repeated in JSON");
         assert_eq!(api.content_type(), ContentType::Json);
     }
 
@@ -394,35 +354,13 @@ mod tests {
         kube::Client::new(service, "default")
     }
 
-    #[tokio::test]
-    async fn a_single_slice_is_read_with_a_field_selector() {
-        let requests = Arc::new(Mutex::new(Vec::new()));
-        let recorded = Arc::clone(&requests);
-        let service = tower::service_fn(move |request: Request<Body>| {
-            recorded.lock().push(format!("{} {}", request.method(), request.uri()));
-            let found = if request.uri().to_string().ends_with("%3Dweb-1") {
-                r#"{"metadata":{"name":"web-1"}}"#
-            } else {
-                ""
-            };
-            let body = format!(r#"{{"metadata":{{"resourceVersion":"7"}},"items":[{found}]}}"#);
-            async move { Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(body.into_bytes()))) }
-        });
-        let client = kube::Client::new(service, "default");
-        let api = KubeApi::new(client, 0.0, 0, Leadership::without_election());
-        assert_eq!(api.slice("n", "web-1").await.unwrap().unwrap().metadata.name, "web-1");
-        assert!(api.slice("n", "web-2").await.unwrap().is_none());
-        let path = "GET /apis/discovery.k8s.io/v1/namespaces/n/endpointslices?fieldSelector=metadata.name%3D";
-        assert_eq!(*requests.lock(), [format!("{path}web-1"), format!("{path}web-2")]);
-    }
-
     const NOT_LEADING: RequestError = RequestError::NotLeading(NotLeading);
 
     #[tokio::test(start_paused = true)]
     async fn a_write_that_waited_past_the_end_of_leadership_is_not_sent() {
         let (leadership, sent) = (Leadership::follower(), Arc::new(AtomicUsize::new(0)));
         let api = KubeApi::new(counting_client(&sent, true), 1.0, 1, leadership.clone());
-        assert_eq!(api.write(&update()).await, Err(NOT_LEADING), "the process is not the leader yet");
+        assert_eq!(api.write(&update()).await.err(), Some(NOT_LEADING), "the process is not the leader yet");
         tokio::time::advance(Duration::from_secs(1)).await;
         leadership.begin(Moment::now(), Duration::from_millis(9_500));
         let update = update();
@@ -432,7 +370,10 @@ mod tests {
             10,
             "the rate limit allows one write per second"
         );
-        assert!(responses[10..].iter().all(|response| *response == Err(NOT_LEADING)), "{responses:?}");
+        assert!(
+            responses[10..].iter().all(|response| response.as_ref().err() == Some(&NOT_LEADING)),
+            "{responses:?}"
+        );
         assert_eq!(sent.load(Ordering::Relaxed), 10);
         assert!(api.endpoints("n", "s").await.is_ok(), "a standby may read");
         leadership.begin(Moment::now(), Duration::from_secs(10));
@@ -446,7 +387,7 @@ mod tests {
             (KubeApi::new(counting_client(&sent, false), 0.0, 0, leadership.clone()), Instant::now());
         leadership.begin(Moment::now(), Duration::from_secs(10));
         let response = api.write(&update()).await;
-        assert_eq!((response.clone(), sent.load(Ordering::Relaxed)), (Err(NOT_LEADING), 1));
+        assert_eq!((response.clone().err(), sent.load(Ordering::Relaxed)), (Some(NOT_LEADING), 1));
         assert_eq!(begun.elapsed(), Duration::from_secs(10));
         assert!(response.is_err_and(|error| error.is_uncertain()), "the write may have been stored");
     }

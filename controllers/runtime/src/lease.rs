@@ -15,17 +15,17 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
 };
 use kube::{Api, Client, api::PostParams};
-use service_client::{bounded::bounded_by, watch::health::WatchHealth};
+use service_client::cause::Cause;
+use service_client::status::request_error_of;
+use service_client::{bounded::bounded, watch::health::WatchHealth};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{Answer, RequestError};
-use crate::client::request_error_of;
+use crate::api::{RequestError, RequestResult};
 use crate::leadership::{Leadership, Moment};
 use crate::readiness::{LEASE_CHECK, Pending, Readiness};
-use crate::report::cause::Cause;
 use crate::report::failures::Subject;
-use crate::report::log::{About, Failure, FailureLog};
+use crate::report::log::{Failure, FailureLog, RequestDetails};
 
 /// The minimum time that a request needs for a fair chance to complete. A shutdown waits this long for a request in flight. If an attempt
 /// had less time than this, its timeout is not reported as a failure.
@@ -121,9 +121,8 @@ pub struct Election {
 impl Election {
     /// An election whose results are recorded in `leadership`.
     #[must_use]
-    #[allow(clippy::needless_pass_by_value)] // the signature is part of the released API
     pub fn new(
-        client: Client,
+        client: &Client,
         candidate: Candidate,
         leadership: Leadership,
         failures: Arc<FailureLog>,
@@ -131,7 +130,7 @@ impl Election {
         // One request on a dead connection must not use up all the time until the renew deadline.
         let limit = (candidate.renew_deadline / 2).max(MIN_ATTEMPT_TIME);
         Self {
-            api: Api::namespaced(bounded_by(&client, limit), &candidate.namespace),
+            api: Api::namespaced(bounded(client, limit), &candidate.namespace),
             candidate,
             leadership,
             seen: None,
@@ -281,7 +280,7 @@ impl Election {
             Ok(Ok(attempt)) => {
                 self.error = None;
                 self.unready = None;
-                self.failures.works(&subject);
+                self.failures.record_success(&subject);
                 return Some(attempt);
             }
             Ok(Err(error)) => error,
@@ -291,14 +290,14 @@ impl Election {
         if matches!(error, RequestError::Rejected { code: 403, .. }) {
             self.unready.get_or_insert_with(|| self.readiness.wait_for(LEASE_CHECK));
         }
-        let about = About { verb: Some(verb), ..About::default() };
-        let failure = Failure { about, cause: &Cause::of(&error), why: &error };
-        self.failures.failed(&subject, &[failure], Some(self.candidate.retry_period));
+        let details = RequestDetails { verb: Some(verb), ..RequestDetails::default() };
+        let failure = Failure { details, cause: &Cause::of(&error), why: &error };
+        self.failures.record_failure(&subject, &[failure], Some(self.candidate.retry_period));
         self.error = Some(error);
         None
     }
 
-    async fn take_or_renew(&mut self) -> Answer<Attempt> {
+    async fn take_or_renew(&mut self) -> RequestResult<Attempt> {
         // As in client-go, the leader reads the Lease only after a conflict or a failed update.
         let must_read = std::mem::take(&mut self.is_update_in_doubt);
         if !must_read
@@ -331,7 +330,7 @@ impl Election {
     }
 
     /// Replaces `old`, or creates the Lease if `old` is `None`. After a conflict, the result is `Attempt::Undecided`.
-    async fn store(&mut self, old: Option<Lease>, renews: bool) -> Answer<Attempt> {
+    async fn store(&mut self, old: Option<Lease>, renews: bool) -> RequestResult<Attempt> {
         let Candidate { name, namespace, .. } = &self.candidate;
         let old_spec = old.as_ref().and_then(|old| old.spec.as_ref());
         let spec = Some(next_spec(old_spec, &self.candidate, Timestamp::now(), renews));

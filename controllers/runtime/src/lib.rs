@@ -9,7 +9,6 @@
 
 pub mod cache;
 pub mod client;
-mod compat;
 pub mod controller;
 pub mod index;
 pub mod lease;

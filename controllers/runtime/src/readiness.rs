@@ -46,7 +46,7 @@ impl Readiness {
     fn stale_kinds(&self) -> Option<String> {
         let failures = self.watches.lock().failures();
         let stale = failures.iter().filter(|failure| failure.stale && failure.duration >= STALE_AFTER);
-        let kinds: BTreeSet<&str> = stale.map(|failure| failure.resource).collect();
+        let kinds: BTreeSet<&str> = stale.map(|failure| failure.kind.resource()).collect();
         (!kinds.is_empty()).then(|| kinds.into_iter().collect::<Vec<_>>().join(", "))
     }
 

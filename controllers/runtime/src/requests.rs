@@ -14,13 +14,14 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use service_client::bounded::{REQUEST, exchange};
 use service_client::error::with_causes;
+use service_client::metrics::RequestMetrics;
 use service_client::status::{retry_after, wait_after_server_error};
 use tokio::time::{Instant, timeout};
 
-use crate::api::{Answer, RequestError};
+use crate::api::{RequestError, RequestResult};
 use crate::leadership::{Leadership, NotLeading};
-use crate::report::look;
-use crate::report::metrics::{LastLogged, RequestMetrics};
+use crate::report::clock;
+use crate::report::metrics::LastLogged;
 
 /// The header that names the trace and the span of a request (W3C Trace Context).
 const TRACEPARENT: &str = "traceparent";
@@ -49,13 +50,13 @@ impl RequestLayer {
     }
 
     /// Sends a request, and returns its complete response, even if the response has an error status.
-    pub(crate) async fn send(&self, mut request: Request<Body>) -> Answer<Response<Bytes>> {
+    pub(crate) async fn send(&self, mut request: Request<Body>) -> RequestResult<Response<Bytes>> {
         let is_write = request.method() != Method::GET;
         let is_withheld = is_write && self.shadow.get().is_some();
         if !is_withheld && let Some(limit) = &self.limit {
             self.metrics.limited(request.method(), limit.wait().await);
         }
-        if let Some(parent) = look::traceparent().and_then(|parent| HeaderValue::try_from(parent).ok()) {
+        if let Some(parent) = clock::traceparent().and_then(|parent| HeaderValue::try_from(parent).ok()) {
             request.headers_mut().insert(TRACEPARENT, parent);
         }
         // This future is several kilobytes large. Pinning it here avoids a copy in each future that wraps it.

@@ -29,7 +29,6 @@ pub fn is_special(address: IpAddr) -> bool {
 
 /// Why a TCP connection could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ConnectError {
     /// This process lacks file descriptors or memory.
     NoResources,

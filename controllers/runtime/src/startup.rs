@@ -2,8 +2,6 @@
 //!
 //! The watches run on every replica, so that a standby is ready to take over. The controllers run only on the leader, and each starts when
 //! the kinds that it reads have been listed.
-//!
-//! The "original controllers" are the controllers of the first release, which are the variants of [`Controller`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +24,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::client::KubeApi;
-use crate::controller::{Controller, ControllerId, Key, ObjectName};
+use crate::controller::Controller;
 use crate::readiness::{Pending, Readiness};
 use crate::reconcile::{self, Patcher, Reconciler, Reports, WorkQueue};
 use crate::report::events::Reporter;
@@ -49,7 +47,7 @@ pub struct Runtime {
     readiness: Readiness,
     shutdown: CancellationToken,
     tasks: WatchSet,
-    queues: BTreeMap<ControllerId, Arc<WorkQueue>>,
+    queues: BTreeMap<Controller, Arc<WorkQueue>>,
     watches: Vec<Watch>,
     /// Each controller, and the watches that it reads.
     controllers: Vec<(StartController, Vec<Watch>)>,
@@ -72,7 +70,6 @@ pub struct Watch {
 
 #[derive(Debug)]
 struct WatchStatus {
-    resource: &'static str,
     shared: Arc<Shared>,
     /// Cancelled when the first list is complete, or the kind turns out not to be served.
     listed: CancellationToken,
@@ -145,6 +142,18 @@ impl Runtime {
         &self.shared.reports.metrics
     }
 
+    /// The failure log of the process.
+    #[must_use]
+    pub fn failures(&self) -> &Arc<FailureLog> {
+        &self.shared.reports.failures
+    }
+
+    /// The readiness checks of the process.
+    #[must_use]
+    pub const fn readiness(&self) -> &Readiness {
+        &self.readiness
+    }
+
     /// The sender of Events.
     #[must_use]
     pub fn events(&self) -> &Reporter {
@@ -178,11 +187,11 @@ impl Runtime {
     /// `batch`.
     pub fn add_queue(
         &mut self,
-        controller: impl Into<ControllerId>,
+        controller: Controller,
         concurrency: usize,
         batch: Duration,
     ) -> Arc<WorkQueue> {
-        let queue = Arc::new(WorkQueue::new(controller.into(), concurrency, batch));
+        let queue = Arc::new(WorkQueue::new(controller, concurrency, batch));
         let measured = Arc::downgrade(&queue);
         self.metrics().attach_queue(queue.controller, Box::new(move || Some(measured.upgrade()?.depth())));
         self.shared.queues.lock().push(Arc::clone(&queue));
@@ -190,13 +199,13 @@ impl Runtime {
         queue
     }
 
-    /// The work queues of the original controllers. A controller without a queue is disabled.
+    /// The work queues of the controllers. A controller without a queue is disabled.
     #[must_use]
     pub fn queues(&self) -> BTreeMap<Controller, Arc<WorkQueue>> {
-        self.queues.iter().filter_map(|(id, queue)| Some((id.original()?, Arc::clone(queue)))).collect()
+        self.queues.clone()
     }
 
-    /// Registers one of the original controllers, so that [`run`](Self::run) starts it. A disabled controller is ignored. The controller
+    /// Registers a controller, so that [`run`](Self::run) starts it. A disabled controller is ignored. The controller
     /// reads all watches that have been declared so far.
     pub fn add_controller(&mut self, controller: Controller, reconciler: impl Reconciler) {
         self.add_controller_reading(controller, reconciler, self.watches.clone());
@@ -209,30 +218,12 @@ impl Runtime {
         reconciler: impl Reconciler,
         watches: Vec<Watch>,
     ) {
-        if let Some(queue) = self.queues().remove(&controller) {
-            let key_of = move |object: &ObjectName| Key::new(controller, &object.namespace, &object.name);
-            self.add(queue, key_of, reconciler, watches);
-        }
-    }
-
-    /// Registers the reconciler of a queue, so that [`run`](Self::run) starts it. The reconciler reads all watches that have been declared
-    /// so far.
-    pub fn add_reconciler(&mut self, queue: Arc<WorkQueue>, reconciler: impl Reconciler<ObjectName>) {
-        self.add(queue, ObjectName::clone, reconciler, self.watches.clone());
-    }
-
-    fn add<K: Send + Sync + 'static>(
-        &mut self,
-        queue: Arc<WorkQueue>,
-        key_of: impl Fn(&ObjectName) -> K + Send + Sync + 'static,
-        reconciler: impl Reconciler<K>,
-        watches: Vec<Watch>,
-    ) {
+        let Some(queue) = self.queues.get(&controller).cloned() else { return };
         for watch in &watches {
             watch.status.report.add_reader(queue.controller.name());
         }
         let reports = self.shared.reports.clone();
-        let start = Box::new(|stop| reconcile::run(queue, key_of, reconciler, reports, stop).boxed());
+        let start = Box::new(|stop| reconcile::run(queue, reconciler, reports, stop).boxed());
         self.controllers.push((start, watches));
     }
 
@@ -245,23 +236,21 @@ impl Runtime {
     /// Declares a watch. The process is not ready before the watch's first list is complete.
     pub fn watch(&mut self, kind: ObjectKind) -> Watch {
         let status = self.watch_status(kind.resource());
-        let watch =
-            Watch { guard: self.metrics().watches().health().guard(kind, status.clone(), None), status };
+        let watch = Watch { guard: self.metrics().watches().health().guard(kind, status.clone()), status };
         self.watches.push(watch.clone());
         watch
     }
 
     /// Declares a watch that neither readiness, the election nor any controller waits for. If it fails, the log names `reader` as affected.
     pub fn optional_watch<K: Watched>(&self, reader: &'static str) -> Watch {
-        let status = self.watch_status(K::CUSTOM.map_or(K::KIND.resource(), |custom| custom.plural));
+        let status = self.watch_status(K::KIND.resource());
         drop(status.readiness.lock().take());
         status.report.add_reader(reader);
-        Watch { guard: Guard::new(K::KIND, status.clone(), None), status }
+        Watch { guard: Guard::new(K::KIND, status.clone()), status }
     }
 
     fn watch_status(&self, resource: &'static str) -> Arc<WatchStatus> {
         Arc::new(WatchStatus {
-            resource,
             shared: Arc::clone(&self.shared),
             listed: CancellationToken::new(),
             report: WatchReport::new(resource, self.metrics().watches(), &self.shared.reports.failures),
@@ -280,8 +269,8 @@ impl Runtime {
         state: &Arc<Mutex<S>>,
         handle: fn(&mut S, WatchEvent<Lenient<K>>),
     ) {
-        let status = self.watch_status(K::CUSTOM.map_or(K::KIND.resource(), |custom| custom.plural));
-        let watch = Watch { guard: self.metrics().watches().health().guard_of::<K>(status.clone()), status };
+        let status = self.watch_status(K::KIND.resource());
+        let watch = Watch { guard: self.metrics().watches().health().guard(K::KIND, status.clone()), status };
         self.watches.push(watch.clone());
         let state = Arc::clone(state);
         self.follow_selected(watch, &[], selectors, move |event| handle(&mut state.lock(), event));
@@ -317,7 +306,9 @@ impl Runtime {
                 handle(event);
                 status.finish_first_list();
             }
-            WatchEvent::Restored if status.resource == guard.kind().resource() => {
+            WatchEvent::Restored
+                if !guard.kind().configures_load_balancers() && guard.kind() != ObjectKind::Leases =>
+            {
                 status.shared.reports.metrics.watches().restored(guard.kind());
                 handle(event);
             }
@@ -326,11 +317,6 @@ impl Runtime {
     }
 
     /// Waits for the first list of every watch.
-    pub async fn caches_filled(&self) {
-        self.first_lists().await;
-    }
-
-    /// Like [`caches_filled`](Self::caches_filled), without borrowing the set.
     pub fn first_lists(&self) -> impl Future<Output = ()> + use<> {
         all_listed(self.watches.clone())
     }
@@ -398,7 +384,7 @@ impl Shared {
     }
 
     fn server_responded(&self) {
-        self.reports.failures.answered();
+        self.reports.failures.record_response();
         if self.outage.answered() {
             self.queues.lock().iter().for_each(|queue| queue.end_outage_backoffs());
         }
@@ -462,29 +448,29 @@ impl WatchStatus {
 }
 
 impl Observer for WatchStatus {
-    fn answered(&self, _: ObjectKind) {
+    fn on_response(&self, _: ObjectKind) {
         self.shared.server_responded();
     }
 
-    fn listed(&self, kind: ObjectKind) {
-        self.report.listed(kind);
+    fn on_list(&self, kind: ObjectKind) {
+        self.report.on_list(kind);
     }
 
-    fn undecodable(&self, kind: ObjectKind) {
-        self.report.undecodable(kind);
+    fn on_undecodable(&self, kind: ObjectKind) {
+        self.report.on_undecodable(kind);
     }
 
-    fn works(&self, kind: ObjectKind) {
+    fn on_healthy(&self, kind: ObjectKind) {
         self.is_failing.store(false, Ordering::Relaxed);
-        self.report.works(kind);
+        self.report.on_healthy(kind);
     }
 
-    fn failed(&self, kind: ObjectKind, error: &WatchError, retry_in: Duration) {
+    fn on_failure(&self, kind: ObjectKind, error: &WatchError, retry_in: Duration) {
         self.is_failing.store(true, Ordering::Relaxed);
         self.failures.fetch_add(1, Ordering::Relaxed);
-        self.report.failed(kind, error, retry_in);
+        self.report.on_failure(kind, error, retry_in);
         if error.is_not_served(kind) {
-            self.answered(kind);
+            self.on_response(kind);
             self.has_objects.store(false, Ordering::Relaxed);
             self.finish_first_list();
         }

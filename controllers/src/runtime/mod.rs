@@ -2,25 +2,21 @@
 
 mod settings;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all, select_all, try_join_all};
 use service_client::error::Error;
 use service_client::leadership::Leadership;
-use service_client::text::Text;
 use service_controllers_allocation::allocation::{self, LedgerControllers};
 use service_controllers_allocation::{load_balancer, servicecidr};
 use service_controllers_endpoints::EndpointControllers;
 use service_controllers_health as health;
 use service_controllers_runtime::client::KubeApi;
-use service_controllers_runtime::controller::{Controller, ControllerId};
-use service_controllers_runtime::index::oddities::Oddities;
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::index::sizes::Sizes;
 use service_controllers_runtime::lease::{Candidate, Election, TermEnd};
-use service_controllers_runtime::reconcile::WorkQueue;
-use service_controllers_runtime::report::metrics::Measured;
+use service_controllers_runtime::report::metrics::Measured as _;
 use service_controllers_runtime::startup::Runtime;
 use service_controllers_runtime::verdict::EndpointOptions;
 use tokio::task::JoinError;
@@ -34,7 +30,6 @@ const OTHER_CACHES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The controllers of a process. They share one client, rate limit and election, but each waits only for the caches that it needs.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ControllerSet {
     /// The settings that all controllers share, and the settings of the endpoint controllers and the ServiceCIDR controller.
     pub settings: Settings,
@@ -45,7 +40,6 @@ pub struct ControllerSet {
     /// How long upstream's slices may differ from the pods before that history calls them out of date.
     pub shadow_grace: Duration,
     /// The settings of the ledger's controllers, if they are enabled. The ledger records allocated IP addresses and node ports.
-    /// These controllers take their client, election and listeners from the field `settings`.
     pub ledger: Option<allocation::Settings>,
     /// The settings of load-balancer-controller, if it is enabled.
     pub load_balancer: Option<load_balancer::Settings>,
@@ -70,26 +64,13 @@ impl ControllerSet {
 
     /// The controllers that this set runs.
     #[must_use]
-    pub fn enabled(&self) -> Vec<ControllerId> {
-        // Every field is named, so that a new controller cannot be forgotten here.
-        let Self {
-            settings,
-            ledger,
-            load_balancer,
-            health,
-            endpoint_options: _,
-            logs_upstream_history: _,
-            shadow_grace: _,
-        } = self;
-        let original =
-            settings.controllers.iter().chain(ledger.iter().flat_map(|ledger| &ledger.controllers));
-        let mut enabled: Vec<ControllerId> = original.copied().map(Into::into).collect();
-        if load_balancer.is_some() {
-            enabled.extend([ControllerId::LoadBalancer, ControllerId::LoadBalancerPool]);
+    pub fn enabled(&self) -> Vec<Controller> {
+        let mut enabled: Vec<_> = self.settings.controllers.iter().copied().collect();
+        enabled.extend(self.ledger.iter().flat_map(|ledger| &ledger.controllers));
+        if self.load_balancer.is_some() {
+            enabled.extend([Controller::LoadBalancer, Controller::LoadBalancerPool]);
         }
-        if health.is_some() {
-            enabled.push(ControllerId::EndpointHealth);
-        }
+        enabled.extend(self.health.is_some().then_some(Controller::EndpointHealth));
         enabled
     }
 
@@ -113,7 +94,7 @@ impl ControllerSet {
         let mut cidrs = endpoints.sibling();
         let caches = add_upstream_controllers(&mut endpoints, &mut cidrs, &settings, endpoint_options);
         if logs_upstream_history {
-            caches.endpoints.log_upstream_history_with(shadow_grace);
+            caches.log_upstream_history(shadow_grace);
         }
         let ledger = ledger.map(|ledger| LedgerControllers::watch(endpoints.sibling(), ledger, &shutdown));
         let mut groups = Groups { runtimes: vec![cidrs], ledger, endpoints };
@@ -138,8 +119,8 @@ impl ControllerSet {
         let Some(waited) = waited else { return Ok(()) };
         // Relist, because another replica may have written since the caches were filled. A replica that wins the Lease at its first attempt
         // has only just listed everything, so it relists only if its pod cache may be behind.
-        if waited >= candidate.retry_period || caches.endpoints.pods_may_be_behind() {
-            caches.endpoints.take_over();
+        if waited >= candidate.retry_period || caches.pods_may_be_behind() {
+            caches.take_over();
         }
         groups.add_optional(load_balancer, health);
         run_while_leading(groups.run(&stop), &stop, candidate, election).await
@@ -215,46 +196,13 @@ impl Groups {
     }
 }
 
-/// Runs the controllers that `settings` enables; see [`ControllerSet::run`].
-///
-/// # Errors
-/// If the Lease was lost, or a controller panicked.
-pub async fn start(
-    client: kube::Client,
-    settings: Settings,
-    shutdown: CancellationToken,
-) -> Result<(), Error> {
-    Box::pin(ControllerSet::new(settings).run(client, shutdown)).await
-}
-
-/// Calls `add` to register controllers, and runs them until `shutdown`. They run alongside the controllers of [`start`], and share the
-/// leader election with them.
-///
-/// Their watches start only when this replica leads, so their first lists contain every write of the previous leader.
-///
-/// # Errors
-/// If a controller panicked.
-pub async fn start_on_leader(
-    client: kube::Client,
-    settings: Settings,
-    shutdown: CancellationToken,
-    add: impl FnOnce(&mut Runtime),
-) -> Result<(), Error> {
-    if shutdown.run_until_cancelled(settings.leadership.gained()).await.is_none() {
-        return Ok(());
-    }
-    let mut runtime = runtime(client, &settings, settings.leadership.clone(), &shutdown);
-    add(&mut runtime);
-    Ok(runtime.run(&shutdown).await?)
-}
-
 fn runtime(
     client: kube::Client,
     settings: &Settings,
     leadership: Leadership,
     shutdown: &CancellationToken,
 ) -> Runtime {
-    let Settings { metrics, told: listeners, failures, readiness, .. } = settings;
+    let Settings { metrics, listeners, failures, readiness, .. } = settings;
     let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership);
     let mut runtime = Runtime::new(api, metrics, listeners, failures, readiness, shutdown);
     runtime.retry_on_new_credentials(Arc::clone(&settings.renewed));
@@ -266,10 +214,10 @@ fn election<'a>(
     settings: &'a Settings,
 ) -> (Leadership, Option<(&'a Candidate, Election)>) {
     let Some(candidate) = &settings.leader_election else { return (Leadership::without_election(), None) };
-    let leadership = settings.leadership.of_an_election();
+    let leadership = Leadership::follower();
     settings.metrics.elect(&candidate.name, leadership.clone());
     let election =
-        Election::new(client.clone(), candidate.clone(), leadership.clone(), Arc::clone(&settings.failures))
+        Election::new(client, candidate.clone(), leadership.clone(), Arc::clone(&settings.failures))
             .requiring_fresh(settings.metrics.watches().health().clone())
             .requiring_filled(settings.ready.clone())
             .reporting_to(&settings.readiness);
@@ -282,37 +230,34 @@ fn add_upstream_controllers(
     cidrs: &mut Runtime,
     settings: &Settings,
     options: EndpointOptions,
-) -> Arc<Controllers> {
-    let mut queues = BTreeMap::new();
+) -> Arc<EndpointControllers> {
     for &controller in &settings.controllers {
         let runtime = if controller == Controller::Cidrs { &mut *cidrs } else { &mut *endpoints };
-        let queue =
-            runtime.add_queue(controller, settings.concurrency(controller), settings.batch(controller));
-        queues.insert(controller, queue);
+        runtime.add_queue(controller, settings.concurrency(controller), settings.batch(controller));
     }
     servicecidr::add_to(cidrs, settings.service_cidr_grace);
-    let endpoints = EndpointControllers::with_options(
+    let endpoints = EndpointControllers::add_to(
         endpoints,
         settings.max_endpoints_per_slice,
         settings.mirroring_max_endpoints_per_subset,
         options,
     );
-    let controllers = Arc::new(Controllers { endpoints, queues });
-    settings.metrics.attach(Arc::<Controllers>::downgrade(&controllers));
+    let controllers = Arc::new(endpoints);
+    settings.metrics.attach(Arc::<EndpointControllers>::downgrade(&controllers));
     controllers
 }
 
 /// Signals that all `lists` are complete, by cancelling the token [`Settings::ready`].
 fn report_caches_filled(
     lists: BoxFuture<'static, ()>,
-    caches: &Arc<Controllers>,
+    caches: &Arc<EndpointControllers>,
     settings: &Settings,
 ) -> impl Future<Output = ()> + use<> {
     let caches = Arc::clone(caches);
-    let ready = settings.ready.clone();
+    let (ready, has_caches) = (settings.ready.clone(), !settings.controllers.is_empty());
     async move {
         lists.await;
-        if !caches.queues.is_empty() {
+        if has_caches {
             let Sizes { nodes, pods, services, .. } = caches.sizes();
             tracing::info!(
                 sizes = format!("Services: {services}, pods: {pods}, nodes: {nodes}"),
@@ -347,40 +292,4 @@ async fn run_while_leading(
         (_, TermEnd::Overdue(why)) => why,
     };
     Err(Error::LeaseLost { namespace: candidate.namespace.clone(), name: candidate.name.clone(), why })
-}
-
-/// The caches and queues that the metrics read when they are scraped.
-struct Controllers {
-    endpoints: EndpointControllers,
-    queues: BTreeMap<Controller, Arc<WorkQueue>>,
-}
-
-impl Measured for Controllers {
-    fn sizes(&self) -> Sizes {
-        self.endpoints.sizes()
-    }
-
-    fn oddities(&self) -> Oddities {
-        self.endpoints.oddities()
-    }
-
-    fn services_with_kept_endpoints(&self) -> usize {
-        self.endpoints.services_with_kept_endpoints()
-    }
-
-    fn services_down(&self) -> Vec<(Text, Text)> {
-        self.endpoints.services_down()
-    }
-
-    fn silent_nodes(&self) -> usize {
-        self.endpoints.silent_nodes()
-    }
-
-    fn unprotected_nodes(&self) -> usize {
-        self.endpoints.unprotected_nodes()
-    }
-
-    fn queue(&self, controller: Controller) -> (usize, u64) {
-        self.queues.get(&controller).map_or((0, 0), |queue| queue.depth())
-    }
 }

@@ -7,13 +7,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::controller::Controller;
-use crate::leadership::Leadership;
-use crate::lease::Candidate;
-use crate::readiness::Readiness;
-use crate::report::log::FailureLog;
-use crate::report::metrics::Metrics;
-use crate::report::reconcile::Listeners;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::lease::Candidate;
+use service_controllers_runtime::readiness::Readiness;
+use service_controllers_runtime::report::log::FailureLog;
+use service_controllers_runtime::report::metrics::Metrics;
+use service_controllers_runtime::report::reconcile::Listeners;
 
 /// The settings of the controllers. The fields are named after upstream's flags.
 #[derive(Clone, Debug)]
@@ -42,13 +41,10 @@ pub struct Settings {
     pub kube_api_burst: u32,
     /// `--leader-elect` and the related flags; `None` runs without an election.
     pub leader_election: Option<Candidate>,
-    /// Whether this process is the leader. The election updates this value. The controllers that allocate IP addresses and node ports read
-    /// it too.
-    pub leadership: Leadership,
     /// The metrics of the process.
     pub metrics: Metrics,
     /// The listeners that receive the report of each reconcile, in addition to the log.
-    pub told: Listeners,
+    pub listeners: Listeners,
     /// The failure log, which all controllers of the process share.
     pub failures: Arc<FailureLog>,
     /// The grace period of a deleted ServiceCIDR. It gives allocators time to notice the deletion.
@@ -66,7 +62,7 @@ impl Default for Settings {
     /// Fairness throttles its clients itself.
     fn default() -> Self {
         Self {
-            controllers: Controller::ALL.into_iter().collect(),
+            controllers: Controller::UPSTREAM.into_iter().collect(),
             max_endpoints_per_slice: 100,
             mirroring_max_endpoints_per_subset: 1000,
             concurrent_service_endpoint_syncs: 8,
@@ -78,11 +74,10 @@ impl Default for Settings {
             kube_api_qps: 1000.0,
             kube_api_burst: 2000,
             leader_election: None,
-            leadership: Leadership::without_election(),
             metrics: Metrics::default(),
-            told: Listeners::default(),
+            listeners: Listeners::default(),
             failures: Arc::default(),
-            service_cidr_grace: crate::servicecidr::plan::GRACE,
+            service_cidr_grace: service_controllers_allocation::servicecidr::plan::GRACE,
             ready: CancellationToken::new(),
             readiness: Readiness::default(),
             renewed: Arc::default(),
@@ -93,7 +88,7 @@ impl Default for Settings {
 impl Settings {
     /// How many keys a controller reconciles at a time.
     #[must_use]
-    pub fn concurrency(&self, controller: Controller) -> usize {
+    pub(crate) fn concurrency(&self, controller: Controller) -> usize {
         match controller {
             Controller::Slices => self.concurrent_service_endpoint_syncs,
             Controller::Endpoints => self.concurrent_endpoint_syncs,
@@ -105,7 +100,7 @@ impl Settings {
 
     /// How long a controller delays the reconcile for a pod change, in order to batch changes.
     #[must_use]
-    pub fn batch(&self, controller: Controller) -> Duration {
+    pub(crate) fn batch(&self, controller: Controller) -> Duration {
         match controller {
             Controller::Slices => self.endpointslice_updates_batch_period,
             Controller::Endpoints => self.endpoint_updates_batch_period,

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use kube::Client;
 use parking_lot::Mutex;
-use service_controllers_runtime::controller::{Controller, ControllerId, ObjectName};
+use service_client::watch::cache::ObjectName;
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::{Outcome, WorkQueue};
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep};
@@ -23,7 +24,7 @@ const AUDIT_DELAY: Duration = Duration::from_secs(3);
 /// Tracks which keys have been planned.
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
-    controllers: Mutex<BTreeMap<ControllerId, Started>>,
+    controllers: Mutex<BTreeMap<Controller, Started>>,
     /// The keys whose latest reconcile failed, with the time of the first failure and its error.
     failures: Mutex<BTreeMap<String, (Instant, String)>>,
     /// Every reconcile holds a read lock, so taking the write lock waits for the running reconciles.
@@ -37,7 +38,7 @@ struct Started {
 }
 
 impl Coverage {
-    pub(super) fn started(&self, controller: ControllerId, queue: &Arc<WorkQueue>) {
+    pub(super) fn started(&self, controller: Controller, queue: &Arc<WorkQueue>) {
         let started = Started { queue: Arc::clone(queue), first_keys: queue.waiting(Instant::now()) };
         self.controllers.lock().insert(controller, started);
     }
@@ -71,13 +72,13 @@ async fn wait_until_zero(count_remaining: impl Fn() -> usize, progress: &impl Fn
 
 impl Differences {
     /// Waits until these controllers have planned all of their keys. `progress` gets the number of plans that are left.
-    pub async fn all_planned(&self, controllers: &[ControllerId], progress: impl Fn(usize)) {
+    pub async fn all_planned(&self, controllers: &[Controller], progress: impl Fn(usize)) {
         let has_started = |controller| self.coverage.controllers.lock().contains_key(controller);
         while !controllers.iter().all(has_started) {
             sleep(POLL).await;
         }
         self.coverage.wait_for_requested_reconciles(&progress).await;
-        if Controller::OF_THE_LEDGER.iter().any(|controller| controllers.contains(&(*controller).into())) {
+        if Controller::LEDGER.iter().any(|controller| controllers.contains(controller)) {
             // The first reconcile of these controllers has only enqueued their keys.
             self.coverage.wait_for_requested_reconciles(&progress).await;
             sleep(AUDIT_DELAY).await;
@@ -100,7 +101,7 @@ impl Differences {
     }
 
     /// Waits until the reconciles of some key have been failing for `limit`, and returns a message that describes the failure.
-    pub async fn gives_up(&self, limit: Duration) -> String {
+    pub async fn lasting_failure(&self, limit: Duration) -> String {
         loop {
             sleep(POLL).await;
             let failures = self.coverage.failures.lock();
@@ -114,9 +115,8 @@ impl Differences {
     /// The number of Services that were planned at the start, or `None` if no controller that plans every Service is running.
     pub fn services(&self, namespace: Option<&str>) -> Option<usize> {
         let controllers = self.coverage.controllers.lock();
-        let started = controllers
-            .get(&Controller::Slices.into())
-            .or_else(|| controllers.get(&Controller::Endpoints.into()))?;
+        let started =
+            controllers.get(&Controller::Slices).or_else(|| controllers.get(&Controller::Endpoints))?;
         Some(
             started
                 .first_keys

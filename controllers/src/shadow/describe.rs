@@ -18,7 +18,11 @@ const SERVER_SET_FIELDS: [&str; 6] =
 /// Describes a withheld write. The first line has the request and the row of `docs/differences.md` that explains it. Each following
 /// line has a field that the write would change in `live`, the object in the cluster.
 #[must_use]
-pub fn describe(write: &Withheld, live: Option<&Value>, documented_difference: Option<&str>) -> String {
+pub(crate) fn describe(
+    write: &Withheld,
+    live: Option<&Value>,
+    documented_difference: Option<&str>,
+) -> String {
     let verb = match write.method {
         Method::POST => "create",
         Method::PUT => "update",

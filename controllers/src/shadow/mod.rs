@@ -27,13 +27,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-pub use describe::describe;
 pub use explain::explain;
 use history::{Plan, WriteId};
 pub use write::Withheld;
 
-/// The default grace period, which is used by [`Differences::register`].
-pub const OVER: Duration = Duration::from_secs(5);
 const CONCURRENT_READS: usize = 8;
 
 /// The writes that the controllers would send.
@@ -50,11 +47,6 @@ pub struct Differences {
 }
 
 impl Differences {
-    /// Like [`new`](Self::new), with the default grace period.
-    pub fn register(registry: &mut Registry) -> Arc<Self> {
-        Self::new(registry, OVER)
-    }
-
     /// Registers the metrics. A key with a new difference is planned again after `grace`.
     pub fn new(registry: &mut Registry, grace: Duration) -> Arc<Self> {
         let differences = Self { grace, ..Self::default() };
@@ -129,11 +121,6 @@ impl Differences {
         self.plans.lock().values_mut().flat_map(|plan| plan.0.values_mut()).for_each(visit);
     }
 
-    /// Whether a difference is older than `grace`, but no plan has confirmed or ended it yet.
-    pub fn any_undecided(&self, grace: Duration, now: Instant) -> bool {
-        now.checked_sub(grace).is_some_and(|time| self.undecided(grace, time) > 0)
-    }
-
     /// The number of differences that had appeared by `time`, and that no plan has confirmed or ended yet.
     fn undecided(&self, grace: Duration, time: Instant) -> usize {
         let mut count = 0;
@@ -143,13 +130,8 @@ impl Differences {
         count
     }
 
-    /// The number of differences, including those in their grace period.
-    pub fn count(&self) -> usize {
-        self.plans.lock().values().map(|plan| plan.0.len()).sum()
-    }
-
     /// Returns the differences that have lasted for `grace`, in the order of their keys. Each difference is returned only once.
-    pub fn lasting(&self, grace: Duration, _now: Instant) -> Vec<Withheld> {
+    pub fn lasting(&self, grace: Duration) -> Vec<Withheld> {
         let mut lasting = Vec::new();
         let mut count = 0;
         self.for_each(|tracked| {

@@ -11,7 +11,7 @@ use kube::client::Body;
 use service_client::api::{RequestError, WITHHELD};
 use service_client::protobuf::ContentType;
 use service_controllers_runtime::client::WritesWithheld;
-use service_controllers_runtime::controller::ControllerId;
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::{Error, Outcome, Shadow, WorkQueue};
 use tokio::time::Instant;
 use tower::{BoxError, service_fn};
@@ -24,7 +24,7 @@ tokio::task_local! {
 }
 
 impl Shadow for Differences {
-    fn started(&self, controller: ControllerId, queue: &Arc<WorkQueue>) {
+    fn started(&self, controller: Controller, queue: &Arc<WorkQueue>) {
         self.coverage.started(controller, queue);
     }
 
@@ -35,7 +35,11 @@ impl Shadow for Differences {
             let writes = WRITES.with(RefCell::take);
             // `record` responds to every write with status 429, so that error does not mean that the reconcile failed.
             let outcome = match outcome {
-                Err(Error::Request(RequestError::Busy { .. })) if !writes.is_empty() => Ok(None),
+                Err(Error::Request(RequestError::Withheld | RequestError::Busy { .. }))
+                    if !writes.is_empty() =>
+                {
+                    Ok(None)
+                }
                 outcome => outcome,
             };
             self.coverage.reconciled(&key, &outcome);
@@ -58,7 +62,7 @@ impl Differences {
                     return differences.record(request).await;
                 }
                 let mut response = inner.send(request).await?;
-                response.extensions_mut().insert(WritesWithheld::default());
+                response.extensions_mut().insert(WritesWithheld);
                 response.extensions_mut().insert::<Arc<dyn Shadow>>(differences);
                 Ok(response)
             }

@@ -6,9 +6,11 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-use super::{OVER as GRACE, *};
-use crate::controller::Controller;
-use crate::runtime::{Settings, start};
+use super::*;
+use crate::runtime::{ControllerSet, Settings};
+
+const GRACE: Duration = Duration::from_secs(5);
+use service_controllers_runtime::controller::Controller;
 
 fn write(path: &str) -> Withheld {
     Withheld { method: Method::PUT, path: path.to_owned(), body: json!({}) }
@@ -16,20 +18,20 @@ fn write(path: &str) -> Withheld {
 
 #[test]
 fn a_difference_lasts_until_a_plan_replaces_it() {
-    let differences = Differences::register(&mut Registry::default());
+    let differences = Differences::new(&mut Registry::default(), GRACE);
     let start = Instant::now();
     assert_eq!(differences.replace("web", vec![write("/persistent"), write("/brief")], start), Some(GRACE));
     let much_later = start + 100 * GRACE;
-    assert_eq!(differences.lasting(GRACE, much_later), []);
-    assert!(differences.any_undecided(GRACE, much_later));
+    assert_eq!(differences.lasting(GRACE), []);
+    assert_eq!(differences.undecided(GRACE, much_later), 2);
 
     differences.replace("web", vec![write("/persistent")], much_later);
-    assert_eq!(differences.lasting(GRACE, much_later), [write("/persistent")]);
-    assert_eq!(differences.lasting(GRACE, much_later), []);
+    assert_eq!(differences.lasting(GRACE), [write("/persistent")]);
+    assert_eq!(differences.lasting(GRACE), []);
     assert_eq!((differences.current.get(), differences.total.get()), (1, 1));
 
     assert_eq!(differences.replace("web", Vec::new(), much_later), None);
-    assert_eq!(differences.lasting(GRACE, much_later), []);
+    assert_eq!(differences.lasting(GRACE), []);
     assert_eq!(differences.current.get(), 0);
 }
 
@@ -50,9 +52,9 @@ fn start_shadow(lists: Value) -> (Arc<Differences>, Client) {
         }
     });
     let client = Client::new(server, "default");
-    let differences = Differences::register(&mut Registry::default());
+    let differences = Differences::new(&mut Registry::default(), GRACE);
     let settings = Settings { kube_api_qps: 1.0, kube_api_burst: 1, ..Settings::default() };
-    tokio::spawn(start(differences.withhold(&client), settings, CancellationToken::new()));
+    tokio::spawn(ControllerSet::new(settings).run(differences.withhold(&client), CancellationToken::new()));
     (differences, client)
 }
 
@@ -64,12 +66,12 @@ async fn every_write_is_reported_despite_a_low_rate_limit() {
     };
     let (differences, client) = start_shadow(json!({"services": (0..300).map(service).collect::<Value>()}));
     let comparison = async {
-        differences.all_planned(&Controller::ALL.map(Into::into), |_| {}).await;
+        differences.all_planned(&Controller::UPSTREAM, |_| {}).await;
         differences.all_decided(&client, |_| {}).await;
     };
     tokio::time::timeout(2 * GRACE, comparison).await.unwrap();
     assert_eq!(
-        differences.lasting(GRACE, Instant::now()).len(),
+        differences.lasting(GRACE).len(),
         900,
         "each Service needs two slices and one Endpoints object"
     );
@@ -82,10 +84,10 @@ async fn a_key_that_cannot_be_planned_is_named_in_the_failure_message() {
     let objects = json!([{"metadata": {"namespace": "shop", "name": "web", "uid": "u",
         "labels": {"endpoints.kubernetes.io/managed-by": "endpoint-controller"}}, "spec": {}}]);
     let (differences, _) = start_shadow(json!({"services": objects, "endpoints": objects}));
-    let controllers = Controller::ALL.map(Into::into);
+    let controllers = Controller::UPSTREAM;
     tokio::select! {
         () = differences.all_planned(&controllers, |_| {}) => panic!("the comparison completed although a key cannot be planned"),
-        message = differences.gives_up(GRACE) => assert!(message.contains("shop/web") && message.contains("403"), "{message}"),
+        message = differences.lasting_failure(GRACE) => assert!(message.contains("shop/web") && message.contains("403"), "{message}"),
     }
 }
 
@@ -99,7 +101,7 @@ fn count_reported(state: impl Fn(u64) -> (Value, Value)) -> u64 {
         for (key, id, write) in differences.take_unverified(grace) {
             differences.plans.lock().get_mut(&key).unwrap().compare(&id, write, &live);
         }
-        differences.lasting(grace, now);
+        differences.lasting(grace);
     }
     differences.total.get()
 }
@@ -169,7 +171,7 @@ async fn slices_that_could_be_merged_are_not_a_difference() {
         start_shadow(json!({"services": [service], "nodes": [{"metadata": {"name": "node"}}],
         "pods": [pod(1), pod(2)], "endpointslices": [slice(1), slice(2)]}));
     tokio::time::sleep(Duration::from_mins(2)).await;
-    let lasting = differences.lasting(GRACE, Instant::now());
+    let lasting = differences.lasting(GRACE);
     let paths: Vec<&str> = lasting.iter().map(|write| write.path.as_str()).collect();
     assert_eq!(paths, ["/api/v1/namespaces/shop/endpoints"]);
 }
@@ -189,7 +191,7 @@ async fn a_create_in_a_terminating_namespace_is_not_a_difference() {
     differences.replace("old", vec![create("old")], now);
     differences.replace("new", vec![create("new")], now);
     differences.verify(&Client::new(server, "default"), Duration::ZERO).await;
-    assert_eq!(differences.lasting(Duration::ZERO, now), [create("new")]);
+    assert_eq!(differences.lasting(Duration::ZERO), [create("new")]);
 }
 
 #[test]

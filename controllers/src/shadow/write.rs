@@ -22,7 +22,7 @@ pub struct Withheld {
 
 impl Withheld {
     /// Reads the object that the write would change.
-    pub async fn live(&self, client: &Client) -> Option<Value> {
+    pub(crate) async fn live(&self, client: &Client) -> Option<Value> {
         if self.method == Method::POST {
             return None;
         }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use http::Method;
 use prometheus_client::registry::Registry;
-use service_controllers::controller::Controller;
-use service_controllers::report::metrics::{Metrics, exposition};
+use service_client::metrics::exposition;
 use service_controllers::runtime::Settings;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::report::metrics::Metrics;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::Method;
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_controllers::controller::Controller;
+use service_controllers_runtime::controller::Controller;
 use tokio::time::sleep;
 
 use crate::server::{Reply, Request, Server, after, event, hang, list, respond};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use http::Method;
-use service_controllers::controller::Controller;
 use service_controllers::runtime::Settings;
+use service_controllers_runtime::controller::Controller;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::server::{Reply, Request, Server, empty_list, hang, list, respond};

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, stream};
 use parking_lot::Mutex;
-use service_controllers::api::WatchError;
-use service_controllers::objects::{Lenient, ObjectKind, PodWire, Read, SliceWire, Watched};
-use service_controllers::watch::guard::{Guard, Observer};
-use service_controllers::watch::outage::Outage;
-use service_controllers::watch::stream::{WatchEvent, follow};
+use service_client::api::WatchError;
+use service_client::objects::{Lenient, ObjectKind, PodWire, Read, SliceWire, Watched};
+use service_client::watch::guard::{Guard, Observer};
+use service_client::watch::outage::Outage;
+use service_client::watch::stream::{Selectors, WatchEvent, follow};
 use tokio::sync::Notify;
 
 use crate::server::{Request, Server, empty_list, event, hang, respond, streamed};
@@ -63,10 +63,7 @@ impl Script {
 struct FailureRecorder(Arc<Mutex<Vec<String>>>);
 
 impl Observer for FailureRecorder {
-    fn answered(&self, _: ObjectKind) {}
-    fn listed(&self, _: ObjectKind) {}
-    fn works(&self, _: ObjectKind) {}
-    fn failed(&self, _: ObjectKind, error: &WatchError, _: Duration) {
+    fn on_failure(&self, _: ObjectKind, error: &WatchError, _: Duration) {
         self.0.lock().push(format!("failed: {error}"));
     }
 }
@@ -80,7 +77,7 @@ async fn follow_script<K: Watched>(script: &Script) -> Vec<String> {
             Read::Unreadable(unreadable) => {
                 format!("unreadable {}/{}", unreadable.0.namespace, unreadable.0.name)
             }
-            Read::Whole(_) | Read::Partial(_) => format!("{action} {}", object.version()),
+            Read::Whole(_) => format!("{action} {}", object.version()),
         };
         log.lock().push(match &event {
             WatchEvent::ListBegins => "list".to_owned(),
@@ -90,10 +87,11 @@ async fn follow_script<K: Watched>(script: &Script) -> Vec<String> {
             WatchEvent::Gone(object) => named(object, "gone"),
         });
     };
-    let guard = Guard::new(K::KIND, Arc::new(observed.clone()), None);
+    let guard = Guard::new(K::KIND, Arc::new(observed.clone()));
     let (outage, client) = (Outage::default(), script.server.client());
+    let all = Selectors::default();
     tokio::select! {
-        () = follow(&client, &guard, &outage, record_event) => {}
+        () = follow(&client, &guard, &outage, &all, record_event) => {}
         () = script.exhausted.notified() => {}
     }
     let observed = observed.0.lock();
@@ -494,8 +492,9 @@ async fn watches_have_different_timeouts_and_resume_without_a_list() {
         streamed(stream::once(timeout.map(move |()| Ok(body.to_owned()))))
     });
     let (client, outage) = (server.client(), Outage::default());
-    let guard = Guard::new(ObjectKind::Pods, Arc::new(()), None);
-    let following = follow::<Lenient<PodWire>>(&client, &guard, &outage, drop);
+    let guard = Guard::new(ObjectKind::Pods, Arc::new(()));
+    let all = Selectors::default();
+    let following = follow::<Lenient<PodWire>>(&client, &guard, &outage, &all, drop);
     tokio::time::timeout(Duration::from_hours(1), following).await.unwrap_err();
 
     let watches: Vec<_> = server.requests(|_| true)[1..].iter().map(watch_timeout).collect();

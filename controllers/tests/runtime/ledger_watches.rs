@@ -9,8 +9,9 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use service_allocators::{PortSharing, ServiceKey};
-use service_controllers::ledger::{Changes, Ledger, LedgerCache, RecordKind, WatchOptions, watch_cluster};
-use service_controllers::report::metrics::{WatchMetrics, exposition};
+use service_client::metrics::exposition;
+use service_controllers_allocation::ledger::{Changes, Ledger, LedgerCache, RecordKind, watch_cluster};
+use service_controllers_runtime::report::metrics::WatchMetrics;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::{Reply, Server, empty_list, event, hang, list, respond};
@@ -82,11 +83,9 @@ impl WatchedLedger {
             (script.serve(), Registry::default(), CancellationToken::new());
         let ledger = Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
         let metrics = WatchMetrics::register(&mut registry);
-        let options = WatchOptions { pools: true };
-        let (watches, work) =
-            watch_cluster(&server.client(), &ledger, options, metrics, Arc::default(), shutdown);
+        let (listed, work) = watch_cluster(&server.client(), &ledger, metrics, Arc::default(), shutdown);
         tokio::spawn(work);
-        Self { server, ledger, registry, listed: watches.complete }
+        Self { server, ledger, registry, listed }
     }
 
     /// Waits until the condition holds. The paused clock advances only while all tasks are idle.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rstest::rstest;
-use service_controllers::controller::Controller;
+use service_controllers_runtime::controller::Controller;
 use tokio::time::sleep;
 
 use crate::server::{Server, after, empty_list, hang};

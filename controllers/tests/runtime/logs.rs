@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use http::Method;
 use parking_lot::{Mutex, MutexGuard};
-use service_controllers::allocation;
-use service_controllers::controller::Controller;
-use service_controllers::lease::Candidate;
-use service_controllers::runtime::Settings;
+use service_controllers::runtime::{ControllerSet, Settings};
+use service_controllers_allocation::allocation;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::lease::Candidate;
 use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
 
 use crate::server::{Reply, Request, Server, connection_error, empty_list, list, respond, streamed};
 use crate::setup::{Log, Running, candidate, ledger_settings};
@@ -125,16 +124,17 @@ impl Run {
         let shared = Arc::clone(&cluster);
         let server = Server::new(move |request| shared.lock().reply(request));
         let (ledger_controllers, extra_controllers): (Vec<Controller>, Vec<Controller>) =
-            extra_controllers.iter().partition(|controller| Controller::OF_THE_LEDGER.contains(controller));
+            extra_controllers.iter().partition(|controller| Controller::LEDGER.contains(controller));
         let controllers = extra_controllers.into_iter().chain([Controller::Slices]).collect();
         let settings = Settings { controllers, leader_election, ..Settings::default() };
         let credentials_renewed = Arc::clone(&settings.renewed);
+        let mut set = ControllerSet::new(settings);
         if !ledger_controllers.is_empty() {
-            let mut ledger = ledger_settings(&settings, &ledger_controllers);
+            let mut ledger = ledger_settings(&ledger_controllers);
             ledger.repair = allocation::Repair::Report;
-            tokio::spawn(allocation::start(server.client(), ledger, CancellationToken::new()));
+            set.ledger = Some(ledger);
         }
-        Self { cluster, log, credentials_renewed, controllers: Running::start(server.client(), settings) }
+        Self { cluster, log, credentials_renewed, controllers: Running::start_set(server.client(), set) }
     }
 
     fn cluster(&self) -> MutexGuard<'_, Cluster> {

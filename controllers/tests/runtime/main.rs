@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod cidrs;
-mod compat;
 mod deleted_owner;
 mod ending;
 mod follow;

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use http::{Method, StatusCode};
 use prometheus_client::registry::Registry;
-use service_controllers::api::Verb;
-use service_controllers::cache::{Hinting, Traffic};
-use service_controllers::controller::Controller;
-use service_controllers::index::oddities::Oddities;
-use service_controllers::index::sizes::{Sizes, Slices};
-use service_controllers::leadership::Leadership;
-use service_controllers::objects::ObjectKind;
-use service_controllers::report::metrics::{Measured, Metrics, Planned, SyncResult, exposition};
+use service_client::api::Verb;
+use service_client::leadership::Leadership;
+use service_client::metrics::exposition;
+use service_client::objects::ObjectKind;
+use service_controllers_runtime::cache::{Hinting, Traffic};
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::index::anomalies::Anomalies;
+use service_controllers_runtime::index::sizes::{Sizes, Slices};
+use service_controllers_runtime::report::metrics::{Measured, Metrics, Planned, SyncResult};
 
 /// The name, type and labels of each metric. If Kubernetes 1.36 has the same metric, the entry matches upstream's definition.
 const SERIES: &str = "
@@ -101,14 +102,20 @@ impl Measured for FixedSizes {
             ..Sizes::default()
         }
     }
-    fn oddities(&self) -> Oddities {
-        Oddities { left_out: [3, 0, 0, 0, 2], disagreements: 6 }
+    fn anomalies(&self) -> Anomalies {
+        Anomalies { left_out: [3, 0, 0, 0, 2], disagreements: 6 }
     }
     fn services_down(&self) -> Vec<(Arc<str>, Arc<str>)> {
         vec![("shop".into(), "web".into())]
     }
-    fn queue(&self, controller: Controller) -> (usize, u64) {
-        if controller == Controller::Slices { (4, 9) } else { (0, 0) }
+    fn services_with_kept_endpoints(&self) -> usize {
+        0
+    }
+    fn silent_nodes(&self) -> usize {
+        0
+    }
+    fn unprotected_nodes(&self) -> usize {
+        0
     }
 }
 
@@ -141,13 +148,14 @@ async fn a_scrape_has_exactly_the_expected_metrics() {
     let metrics = Metrics::register(&mut registry);
     let fixed: Arc<dyn Measured> = Arc::new(FixedSizes);
     metrics.attach(Arc::downgrade(&fixed));
+    metrics.attach_queue(Controller::Slices, Box::new(|| Some((4, 9))));
     metrics.elect("lock", Leadership::follower());
     let planned = Planned { added: 3, removed: 1, updated: 2, skipped: 5, ..Planned::default() };
-    for controller in Controller::ALL {
-        drop(metrics.begin(controller, Some(Duration::from_millis(2))));
-        metrics.synced(controller, SyncResult::Success, 0.01);
+    for controller in Controller::UPSTREAM {
+        drop(metrics.reconcile_began(controller, Some(Duration::from_millis(2))));
+        metrics.reconcile_ended(controller, SyncResult::Success, 0.01);
         metrics.planned(controller, &planned, 2);
-        metrics.wrote(controller, Verb::Update);
+        metrics.write_stored(controller, Verb::Update);
     }
     let hinted = |hinting| Planned { hinting, ..Planned::default() };
     metrics.planned(Controller::Slices, &hinted(Hinting::TopologyMode), 4);
@@ -155,11 +163,11 @@ async fn a_scrape_has_exactly_the_expected_metrics() {
     // Eight endpoint changes took two writes, and were stored 30 ms after their first watch event.
     metrics.wrote_for(8, 2);
     metrics.in_slices(Duration::from_millis(30), Some(Duration::from_secs(1)));
-    metrics.retried(Controller::Cidrs);
-    metrics.watches().listed(ObjectKind::Pods);
-    metrics.watches().failed(ObjectKind::Pods);
-    metrics.watches().unreadable(ObjectKind::Pods);
-    let _watch = metrics.watches().health().guard(ObjectKind::Pods, Arc::new(()), None);
+    metrics.reconcile_failed(Controller::Cidrs, false);
+    metrics.watches().count_list("pods");
+    metrics.watches().count_error("pods");
+    metrics.watches().count_undecodable("pods");
+    let _watch = metrics.watches().health().guard(ObjectKind::Pods, Arc::new(()));
     let requests = metrics.requests();
     requests.name_host("10.96.0.1:443");
     requests.sent(&Method::PUT, 1000);
@@ -167,7 +175,7 @@ async fn a_scrape_has_exactly_the_expected_metrics() {
     requests.answered(&Method::GET, None, Duration::from_millis(3));
     requests.received(&Method::PUT, 100);
     requests.limited(&Method::PUT, Duration::ZERO);
-    let _working = metrics.begin(Controller::Mirrors, None);
+    let _running = metrics.reconcile_began(Controller::Mirrors, None);
     let text = exposition(&registry).unwrap();
 
     for line in [

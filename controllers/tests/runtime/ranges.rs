@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use service_controllers::index::Index;
-use service_controllers::keys;
-use service_controllers::objects::{IpAddressWire, MetaWire, Pairs};
-use service_controllers::servicecidr::plan::{GRACE, Hold, Range, hold};
+use service_client::keys;
+use service_client::objects::{IpAddressWire, MetaWire, Pairs};
+use service_controllers_allocation::servicecidr::plan::{GRACE, Hold, Range, hold};
+use service_controllers_runtime::index::Index;
 
 #[test]
 fn only_managed_addresses_block_the_deletion_of_a_range() {

@@ -2,8 +2,8 @@
 //! must give the same result as converting the pod and then comparing it.
 
 use proptest::prelude::*;
-use service_controllers::cache::{Interners, Pod};
-use service_controllers::objects::PodWire;
+use service_client::objects::PodWire;
+use service_controllers_runtime::cache::{Interners, Pod};
 
 /// Generates pods from a small set of values, so that equal pods are common.
 fn pod() -> impl Strategy<Value = serde_json::Value> {
@@ -65,6 +65,6 @@ proptest! {
         if is_same_spec {
             prop_assert_eq!(old.with_status_of(&after), new);
         }
-        prop_assert_eq!(old_labels.are(&after.metadata.labels.0), old_labels == new_labels);
+        prop_assert_eq!(old_labels.equals(&after.metadata.labels.0), old_labels == new_labels);
     }
 }

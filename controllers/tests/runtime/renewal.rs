@@ -7,8 +7,8 @@ use futures::FutureExt as _;
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use service_controllers::leadership::Leadership;
-use service_controllers::lease::{Election, TermEnd};
+use service_client::leadership::Leadership;
+use service_controllers_runtime::lease::{Election, TermEnd};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -68,7 +68,7 @@ async fn hold_lease(
         }
         serve(Arc::clone(&stored), request.clone(), fault_of_request).flatten().boxed()
     });
-    let mut election = Election::new(server.client(), candidate(), Leadership::follower(), Arc::default());
+    let mut election = Election::new(&server.client(), candidate(), Leadership::follower(), Arc::default());
     let shutdown = CancellationToken::new();
     assert!(election.win(&shutdown).await);
     let end = timeout(Duration::from_mins(5), election.hold(&shutdown)).await.ok();

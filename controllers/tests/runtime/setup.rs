@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use service_allocators::PortSharing;
-use service_controllers::allocation;
-use service_controllers::controller::Controller;
-use service_controllers::error::Error;
-use service_controllers::lease::Candidate;
-use service_controllers::runtime::{Settings, start};
+use service_client::error::Error;
+use service_controllers::runtime::{ControllerSet, Settings};
+use service_controllers_allocation::allocation;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::lease::Candidate;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -25,8 +24,12 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) fn start(client: kube::Client, settings: Settings) -> Self {
+        Self::start_set(client, ControllerSet::new(settings))
+    }
+
+    pub(crate) fn start_set(client: kube::Client, set: ControllerSet) -> Self {
         let shutdown = CancellationToken::new();
-        Self { task: tokio::spawn(start(client, settings, shutdown.clone())), shutdown }
+        Self { task: tokio::spawn(set.run(client, shutdown.clone())), shutdown }
     }
 
     /// Shuts the controllers down, and checks that they exit without an error.
@@ -90,22 +93,10 @@ pub(crate) fn settings(controllers: &[Controller]) -> Settings {
     Settings { controllers: controllers.iter().copied().collect(), ..Settings::default() }
 }
 
-pub(crate) fn ledger_settings(shared: &Settings, controllers: &[Controller]) -> allocation::Settings {
+pub(crate) fn ledger_settings(controllers: &[Controller]) -> allocation::Settings {
     allocation::Settings {
         controllers: controllers.iter().copied().collect(),
-        node_ports: "30000-32767".parse().unwrap(),
-        sharing: PortSharing::default(),
-        leadership: shared.leadership.clone(),
-        kube_api_qps: shared.kube_api_qps,
-        kube_api_burst: shared.kube_api_burst,
-        metrics: shared.metrics.clone(),
-        readiness: shared.readiness.clone(),
-        repair: allocation::Repair::default(),
-        protect: false,
-        gauges: allocation::Gauges::default(),
-        // `told` holds the listeners that receive the reports of reconciles.
-        told: shared.told.clone(),
-        failures: Arc::clone(&shared.failures),
+        ..allocation::Settings::default()
     }
 }
 

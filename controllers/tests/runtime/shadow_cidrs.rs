@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
-use service_controllers::controller::Controller;
-use service_controllers::differences::{Difference, Named, RelatedObjects, name};
+use service_controllers_endpoints::differences::{Difference, Named, RelatedObjects, name};
+use service_controllers_runtime::controller::Controller;
 
 use crate::server::{Server, empty_list, hang, list, retry_later};
 use crate::setup::{Running, settings};

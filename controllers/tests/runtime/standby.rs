@@ -7,8 +7,8 @@ use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_controllers::controller::Controller;
 use service_controllers::runtime::Settings;
+use service_controllers_runtime::controller::Controller;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -7,11 +7,13 @@ use futures::stream;
 use prometheus_client::registry::Registry;
 use rstest::rstest;
 use serde_json::json;
-use service_controllers::controller::Controller;
-use service_controllers::error::Error;
-use service_controllers::report::metrics::{Metrics, exposition};
+use service_client::error::Error;
+use service_client::metrics::exposition;
 use service_controllers::runtime::{ControllerSet, Settings};
-use service_controllers::{health, load_balancer};
+use service_controllers_allocation::load_balancer;
+use service_controllers_health as health;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::report::metrics::Metrics;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -57,8 +59,8 @@ impl Group {
         let mut set = ControllerSet::new(settings.clone());
         set.settings.controllers.clear();
         match self {
-            Upstream => set.settings.controllers = Controller::ALL.into(),
-            Ledger => set.ledger = Some(ledger_settings(settings, &[Controller::Addresses])),
+            Upstream => set.settings.controllers = Controller::UPSTREAM.into(),
+            Ledger => set.ledger = Some(ledger_settings(&[Controller::Addresses])),
             LoadBalancer => {
                 let balancer = set.load_balancer.insert(load_balancer::Settings::default());
                 balancer.metallb_namespace = Some("metallb-system".to_owned());

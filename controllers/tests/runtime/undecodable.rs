@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use service_controllers::controller::Controller;
-use service_controllers::index::Index;
-use service_controllers::objects::ObjectKind;
+use service_client::objects::ObjectKind;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::index::Index;
 
 use crate::server::{Request, Server, hang, respond};
 use crate::setup::{Running, settings};

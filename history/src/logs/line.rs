@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use jiff::Timestamp;
-use service_controllers_runtime::controller::ControllerId;
+use service_controllers_runtime::controller::Controller;
 
 use super::address;
 
@@ -50,7 +50,7 @@ impl Line {
         let written = self.field("objects").into_iter().flat_map(|objects| objects.split([',', ' ']));
         let cluster_ips =
             written.filter_map(|object| object.strip_prefix("ipaddresses/")?.parse::<IpAddr>().ok());
-        let is_load_balancer = self.field("controller") == Some(ControllerId::LoadBalancer.name());
+        let is_load_balancer = self.field("controller") == Some(Controller::LoadBalancer.name());
         let decision = self.field("decision").filter(|_| is_load_balancer).unwrap_or_default();
         self.field("service").is_some()
             && cluster_ips.chain(address::find_all(decision)).any(|found| found == address)

@@ -17,5 +17,11 @@ mod select;
 pub use self::line::Line;
 pub use self::reader::{Entry, Reader};
 pub use self::render::{Form, render, unreadable};
-pub use self::scan::parse;
+pub use self::scan::find_lines;
 pub use self::select::{ObjectName, ObjectNameError, ObjectNames, Selection};
+
+/// The first log line in `text`.
+#[cfg(test)]
+fn parse(text: &str) -> Option<Line> {
+    find_lines(text).into_iter().next()
+}

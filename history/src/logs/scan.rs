@@ -11,15 +11,10 @@ use serde_json::Value;
 use super::Line;
 use super::parse::{Header, JsonLine};
 
-/// Parses the first of our log lines in `text`, whatever precedes or encloses it.
-#[must_use]
-pub fn parse(text: &str) -> Option<Line> {
-    find_lines(text).into_iter().next()
-}
-
 /// Returns all of our log lines in a record, which is one line of input or several joined lines. Only a record that is a JSON document can
 /// contain more than one log line.
-pub(super) fn find_lines(record: &str) -> Vec<Line> {
+#[must_use]
+pub fn find_lines(record: &str) -> Vec<Line> {
     let text = without_colours(record);
     let mut rest = text.trim_end();
     let mut lines = Vec::new();

@@ -91,7 +91,7 @@ pub struct ObjectName {
 impl ObjectName {
     /// Whether the name has the form `node/NAME`.
     #[must_use]
-    pub fn is_node(&self) -> bool {
+    pub(crate) fn is_node(&self) -> bool {
         self.namespace
             .as_deref()
             .is_some_and(|prefix| NODE_KINDS.iter().any(|kind| prefix.eq_ignore_ascii_case(kind)))
@@ -307,13 +307,13 @@ pub struct Selection {
 impl Selection {
     /// Whether the selection names an object, namespace, controller or reconcile. Such a selection excludes input that cannot be parsed.
     #[must_use]
-    pub fn is_about_something(&self) -> bool {
+    pub fn has_subject(&self) -> bool {
         self.objects.is_some() || self.namespace.is_some() || self.controller.is_some() || self.id.is_some()
     }
 
     /// Whether a line meets all conditions.
     #[must_use]
-    pub fn takes(&self, line: &Line) -> bool {
+    pub fn matches(&self, line: &Line) -> bool {
         let field_matches = |wanted: &Option<String>, field| {
             wanted.as_deref().is_none_or(|wanted| line.field(field) == Some(wanted))
         };
@@ -370,14 +370,15 @@ mod tests {
         #[case] expected: bool,
     ) {
         let line = parse(&format!("2026-11-30T13:59:57Z  INFO wrote {fields}")).unwrap();
-        assert_eq!(selection_for(object).takes(&line), expected);
+        assert_eq!(selection_for(object).matches(&line), expected);
     }
 
     #[test]
     fn a_line_must_match_at_least_one_of_the_selected_objects() {
         let names = |texts: &[&str]| texts.iter().map(|text| text.parse::<ObjectName>().unwrap()).collect();
-        let selects =
-            |texts: &[&str]| Selection { objects: Some(names(texts)), ..Selection::default() }.takes(&line());
+        let selects = |texts: &[&str]| {
+            Selection { objects: Some(names(texts)), ..Selection::default() }.matches(&line())
+        };
         assert!(selects(&["demo/other", "demo/hello"]));
         assert!(!selects(&["demo/other", "other/hello"]));
         assert!(!selects(&[]));
@@ -398,7 +399,7 @@ mod tests {
     #[case("demo/web-5", true)]
     fn an_object_is_found_in_every_field_that_names_it(#[case] object: &str, #[case] expected: bool) {
         let selection = selection_for(object);
-        assert_eq!(selection.takes(&line()), expected);
+        assert_eq!(selection.matches(&line()), expected);
     }
 
     #[rstest]
@@ -418,32 +419,32 @@ mod tests {
     #[case("demo.hello", false)]
     #[case("hello.svc", false)]
     fn a_service_is_found_by_its_dns_name(#[case] object: &str, #[case] expected: bool) {
-        assert_eq!(selection_for(object).takes(&line()), expected);
+        assert_eq!(selection_for(object).matches(&line()), expected);
     }
 
     #[test]
     fn a_node_with_dots_in_its_name_is_found() {
         let line = parse(r#"2026-11-30T13:59:57Z  INFO wrote joined="a on ip-1.ec2.internal""#).unwrap();
-        assert!(selection_for("ip-1.ec2.internal").takes(&line));
+        assert!(selection_for("ip-1.ec2.internal").matches(&line));
     }
 
     #[test]
     fn cluster_scoped_objects_and_request_targets_are_found() {
         let select = selection_for;
         let cidr = parse("2026-11-30T13:59:57Z  INFO wrote service CIDR servicecidr=\"extra\"").unwrap();
-        assert!(select("extra").takes(&cidr) && !select("demo/extra").takes(&cidr));
+        assert!(select("extra").matches(&cidr) && !select("demo/extra").matches(&cidr));
         let allocation = "2026-11-30T13:59:57Z  INFO wrote addresses and ports namespace=\"demo\" service=\"web\" objects=\"ipaddresses/10.96.0.5, nodeports/30005, services/web\"";
         let allocation = parse(allocation).unwrap();
         for (object, expected) in
             [("demo/web", true), ("10.96.0.5", true), ("30005", true), ("30", false), ("web", true)]
         {
-            assert_eq!(select(object).takes(&allocation), expected, "{object}");
+            assert_eq!(select(object).matches(&allocation), expected, "{object}");
         }
         let endpoint = "2026-11-30T13:59:57Z DEBUG endpoint removed namespace=\"demo\" service=\"web\" pod=\"web-1\" address=\"10.244.0.7\"";
         let endpoint = parse(endpoint).unwrap();
-        assert!(select("demo/web-1").takes(&endpoint) && select("10.244.0.7").takes(&endpoint));
+        assert!(select("demo/web-1").matches(&endpoint) && select("10.244.0.7").matches(&endpoint));
         let request = "2026-11-30T13:59:57Z  WARN refused namespace=\"demo\" service=\"hello\" object=\"endpointslices/x-1\"";
-        assert!(select("demo/x-1").takes(&parse(request).unwrap()));
+        assert!(select("demo/x-1").matches(&parse(request).unwrap()));
     }
 
     #[rstest]
@@ -458,7 +459,7 @@ mod tests {
         #[case] address: &str,
         #[case] expected: bool,
     ) {
-        assert_eq!(selection_for(address).takes(&Line { message: message.to_owned(), ..line() }), expected);
+        assert_eq!(selection_for(address).matches(&Line { message: message.to_owned(), ..line() }), expected);
     }
 
     #[rstest]
@@ -490,7 +491,7 @@ mod tests {
     #[case("192.0.2.7:53", true)]
     fn nodes_and_the_addresses_of_endpoints_are_found(#[case] object: &str, #[case] expected: bool) {
         let line = r#"2026-11-30T13:59:57Z  INFO wrote slices namespace="demo" trigger="node node-c deleted" joined="web-1 at 10.0.0.12 on node-a, 192.0.2.7 on 192.0.2.9" left="web-2 (failed: low on disk space) at fd00::15 on node-b and 4 more""#;
-        assert_eq!(selection_for(object).takes(&parse(line).unwrap()), expected);
+        assert_eq!(selection_for(object).matches(&parse(line).unwrap()), expected);
     }
 
     #[test]
@@ -512,7 +513,7 @@ mod tests {
                 false,
             ),
         ] {
-            assert_eq!(selection.takes(&line()), expected, "{selection:?}");
+            assert_eq!(selection.matches(&line()), expected, "{selection:?}");
         }
     }
 

@@ -13,7 +13,6 @@ use super::{older, spans};
 
 /// An outage of a Service, or a period in which its endpoints were kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServiceOutage {
     /// The Service's namespace.
     pub namespace: String,
@@ -25,7 +24,6 @@ pub struct ServiceOutage {
 
 /// The time that a log covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Coverage {
     /// From the first line of the endpoint controllers to their last, or `None` if they logged nothing.
     pub period: Option<Period>,

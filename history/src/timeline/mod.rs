@@ -40,7 +40,7 @@ use service_controllers_runtime::report::format::MORE_ENDPOINTS;
 pub use self::all_services::{Coverage, OutageLog, ServiceOutage};
 pub use self::model::{
     Change, ChangeKind, Class, Count, Ending, LogLine, Millis, Outage, Period, Present, ReadyCount, Row,
-    ServiceState, Span, State, Timeline,
+    Span, State, Timeline,
 };
 pub use self::outages::describe_length;
 pub use self::repeats::LoggedWrite;

@@ -1,7 +1,7 @@
 //! The data types of a Service's timeline: the log lines that are its input, and the [`Timeline`] that is computed from them.
 
 use serde::Serialize;
-pub use service_controllers_runtime::report::format::ServiceState;
+use service_controllers_runtime::report::format::ServiceState;
 use service_controllers_runtime::report::format::reason::Kind;
 
 use super::summary::Shared;
@@ -42,7 +42,6 @@ impl<'a> LogLine<'a> {
 
 /// What happened to a Service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Timeline {
     /// The time of the Service's first line, or the earlier time since which that line proves the previous state.
     pub start: Millis,
@@ -72,7 +71,6 @@ pub struct Timeline {
 
 /// What is known about the time after the log's last line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Present {
     /// Nothing is known, so the timeline ends at that line.
     Unknown,
@@ -92,7 +90,6 @@ impl Present {
 
 /// A period of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Period {
     /// Its start.
     pub start: Millis,
@@ -110,7 +107,6 @@ impl Period {
 
 /// A value and the period during which it applied. The period can have length 0. In a list, spans are sorted by time and do not overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Span<T> {
     /// The start of the period.
     pub start: Millis,
@@ -122,7 +118,6 @@ pub struct Span<T> {
 
 /// The numbers of endpoints in one IP family over time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct ReadyCount {
     /// `IPv4` or `IPv6`, or `None` if the Service was never dual-stack.
     pub family: Option<String>,
@@ -133,7 +128,6 @@ pub struct ReadyCount {
 
 /// The numbers of endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Count {
     /// The ready endpoints.
     pub ready: u32,
@@ -146,7 +140,6 @@ pub struct Count {
 /// The states of one pod's endpoints, or of a group of pods.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Row {
     /// The name of the pod, the address of an endpoint without a pod, or the size of a group, as in `37 pods`.
     pub name: String,
@@ -192,7 +185,6 @@ impl Row {
 /// The state of an endpoint. Apart from `Kept`, the variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum State {
     /// The endpoint gets traffic.
     Ready,
@@ -206,23 +198,8 @@ pub enum State {
     Kept,
 }
 
-impl State {
-    /// Its name in a legend.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::NotReady => "not ready",
-            Self::Terminating => "terminating",
-            Self::Unknown => "unknown",
-            Self::Kept => "kept",
-        }
-    }
-}
-
 /// An entry on the timeline. It comes from a reconcile or from a single log line about the Service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Change {
     /// When it was logged.
     pub at: Millis,
@@ -237,7 +214,6 @@ pub struct Change {
 /// The kind of a [`Change`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum ChangeKind {
     /// An ordinary write of slices, or another routine line.
     Endpoints,
@@ -246,29 +222,15 @@ pub enum ChangeKind {
     /// An address or a port was allocated or released.
     Allocation,
     /// The Service was rejected, or got no address or port.
-    Refusal,
+    #[serde(rename = "refusal")]
+    Rejection,
     /// Any other warning or error.
     Warning,
-}
-
-impl ChangeKind {
-    /// Its name in a legend.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Endpoints => "endpoints",
-            Self::Service => "Service",
-            Self::Allocation => "allocation",
-            Self::Refusal => "refusal",
-            Self::Warning => "warning",
-        }
-    }
 }
 
 /// A period in which the Service was neither up nor external.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Outage {
     /// Its start.
     pub start: Millis,
@@ -309,7 +271,6 @@ pub struct Outage {
 /// What kind of [`Outage`] it was, in the order of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Class {
     /// A pod or a Node failed, or the Service was broken in another way.
     Fault,
@@ -328,7 +289,6 @@ pub enum Class {
 /// How an [`Outage`] ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Ending {
     /// The Service's state changed.
     Recovered,

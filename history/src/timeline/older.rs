@@ -47,7 +47,6 @@ pub(super) fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
         EndpointState::Ready => Some(State::Ready),
         EndpointState::NotReady | EndpointState::NotServing => Some(State::NotReady),
         EndpointState::Terminating => Some(State::Terminating),
-        _ => Some(State::Unknown),
     };
     let transitions = report.transitions.iter().map(|entry| {
         let states = entry.why.as_deref().and_then(parse_transition);

@@ -28,7 +28,7 @@ impl Stretch {
             ServiceState::NoneServing => format!("no serving {endpoint}"),
             ServiceState::PortMismatch => format!("no ready {endpoint} for one of its ports"),
             ServiceState::Kept => format!("only kept {endpoint}s"),
-            _ => "in an unknown state".to_owned(),
+            ServiceState::Unknown => "in an unknown state".to_owned(),
         };
         let is_open_ended = ending == Ending::Unknown || (ending == Ending::Ongoing && !present.is_covered());
         let length = describe_length(end - start);

@@ -1,7 +1,7 @@
 //! Converts a log line about a Service into a [`Record`], which is one change on the Service's timeline.
 
 use service_api::log_messages::SERVICE_REJECTED;
-use service_controllers_runtime::controller::{Controller, ControllerId};
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::report::format::{
     FOUND_CHANGES, KEEPING_ENDPOINTS, LASTED_MS, MISSING_ENDPOINTS, NO_READY_ENDPOINT, POLICY,
     PORT_UNDECLARED, PORTS_CHANGED, SERVICE_DELETED, SLICE_EDITED, SLICE_REMOVED, SLICES_CHANGED,
@@ -15,8 +15,7 @@ use super::report::{SliceReport, milliseconds};
 use super::terms::TermTime;
 
 /// The controllers that allocate addresses and ports. Their warnings mean that an allocation for a Service failed.
-const ALLOCATORS: [ControllerId; 2] =
-    [ControllerId::Original(Controller::Allocation), ControllerId::LoadBalancer];
+const ALLOCATORS: [Controller; 2] = [Controller::Allocation, Controller::LoadBalancer];
 /// The messages for changes of a Service that move traffic without changing a slice.
 const ROUTING_CHANGES: [&str; 2] = [TRAFFIC_POLICY_CHANGED, PORTS_CHANGED];
 
@@ -142,9 +141,9 @@ fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
             ChangeKind::Warning
         }
         Effect::None if ROUTING_CHANGES.contains(&line.message) => ChangeKind::Service,
-        Effect::None if line.message == SERVICE_REJECTED => ChangeKind::Refusal,
+        Effect::None if line.message == SERVICE_REJECTED => ChangeKind::Rejection,
         Effect::None if is_warning && is_from_allocator && line.field("reason").is_some() => {
-            ChangeKind::Refusal
+            ChangeKind::Rejection
         }
         Effect::Staleness(_) | Effect::None if is_warning || line.message == PORT_UNDECLARED => {
             ChangeKind::Warning

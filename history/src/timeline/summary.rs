@@ -6,8 +6,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use service_controllers_runtime::report::format::ServiceState;
 
-use super::{Class, Ending, Millis, Outage, ServiceOutage, ServiceState, describe_length};
+use super::{Class, Ending, Millis, Outage, ServiceOutage, describe_length};
 use crate::causes::join_causes;
 
 /// The optional groups have at most this many members, which bounds the memory. Further outages are added to each Service's own row.
@@ -103,7 +104,6 @@ pub struct OutageSummary {
 
 /// The result of an [`OutageSummary`].
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct OutageList {
     /// The number of Services that were down, with or without a fault.
     pub down: usize,
@@ -120,7 +120,6 @@ pub struct OutageList {
 /// The outages of one Service, or of several with the same cause.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct OutageRow {
     /// The class of the outages.
     pub class: Class,

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use rstest::rstest;
+use service_controllers_runtime::report::clock::ReconcileIds;
 use service_controllers_runtime::report::format::{
     KEEPING_ENDPOINTS, MISSING_ENDPOINTS, PORT_SUSPICION_ENDED, PORT_UNDECLARED, SLICE_REMOVED,
     SLICES_CHANGED, SLICES_CURRENT, STALE_ENDPOINTS, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
 };
-use service_controllers_runtime::report::look::ReconcileIds;
 use service_controllers_runtime::report::trigger::{Event, Trigger};
 
 use super::*;
@@ -232,7 +232,7 @@ fn build_ignores_the_start_of_another_process() {
     let kinds: Vec<ChangeKind> = timeline.changes.iter().map(|change| change.kind).collect();
     assert_eq!(
         kinds,
-        [ChangeKind::Allocation, ChangeKind::Service, ChangeKind::Endpoints, ChangeKind::Refusal]
+        [ChangeKind::Allocation, ChangeKind::Service, ChangeKind::Endpoints, ChangeKind::Rejection]
     );
 }
 

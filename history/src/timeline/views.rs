@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::model::{Ending, Millis, Outage, Period, Row, ServiceState, Span, State, Timeline};
+use service_controllers_runtime::report::format::ServiceState;
+
+use super::model::{Ending, Millis, Outage, Period, Row, Span, State, Timeline};
 use super::spans::best_of;
 
 /// The ordinary rows are merged into at most this many groups, which is enough to show the progress of a rollout.

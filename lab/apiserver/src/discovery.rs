@@ -10,10 +10,10 @@ use crate::registry::Registry;
 use crate::registry::resource_info::{ResourceInfo, Verb};
 
 /// `Content-Type` of aggregated discovery.
-pub const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+pub(crate) const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 /// `GET /api`.
-pub fn core_versions(server_address: &str) -> Value {
+pub(crate) fn core_versions(server_address: &str) -> Value {
     json!({
         "kind": "APIVersions",
         "versions": ["v1"],
@@ -22,7 +22,7 @@ pub fn core_versions(server_address: &str) -> Value {
 }
 
 /// `GET /apis`.
-pub fn groups(registry: &Registry) -> Value {
+pub(crate) fn groups(registry: &Registry) -> Value {
     let groups: Vec<_> =
         group_versions(registry).into_iter().filter(|(group, _)| !group.is_empty()).collect();
     json!({
@@ -33,7 +33,7 @@ pub fn groups(registry: &Registry) -> Value {
 }
 
 /// `GET /apis/{group}`.
-pub fn group(registry: &Registry, name: &str) -> Option<Value> {
+pub(crate) fn group(registry: &Registry, name: &str) -> Option<Value> {
     let versions = group_versions(registry).remove(name).filter(|_| !name.is_empty())?;
     let mut out = api_group(name, &versions);
     out["kind"] = json!("APIGroup");
@@ -42,7 +42,7 @@ pub fn group(registry: &Registry, name: &str) -> Option<Value> {
 }
 
 /// `GET /api/v1` or `GET /apis/{group}/{version}`.
-pub fn resources(registry: &Registry, group: &str, version: &str) -> Option<Value> {
+pub(crate) fn resources(registry: &Registry, group: &str, version: &str) -> Option<Value> {
     let mut rows: Vec<(String, Value)> = Vec::new();
     for info in served_resources(registry, group, version) {
         rows.push((info.resource.to_owned(), resource_row(info)));
@@ -75,7 +75,7 @@ pub fn resources(registry: &Registry, group: &str, version: &str) -> Option<Valu
 }
 
 /// Returns the aggregated document of `GET /api` if `core` is true, and of `GET /apis` otherwise.
-pub fn aggregated(registry: &Registry, core: bool) -> Value {
+pub(crate) fn aggregated(registry: &Registry, core: bool) -> Value {
     let groups = group_versions(registry).into_iter().filter(|(group, _)| group.is_empty() == core);
     let items: Vec<_> = groups
         .map(|(group, versions)| {

@@ -19,7 +19,7 @@ use crate::registry::verbs::Api;
 use crate::store::{Event, EventType, ListWatch, ResourceId, Store, Stored, Update, View, WriteError};
 
 /// The default time for which an Event is kept after its last write.
-pub const DEFAULT_TTL: Duration = Duration::from_hours(1);
+pub(crate) const DEFAULT_TTL: Duration = Duration::from_hours(1);
 
 /// The maximum number of deletions in one transaction, so that other writers are not blocked for long.
 const BATCH_SIZE: usize = 500;
@@ -28,7 +28,7 @@ const BATCH_SIZE: usize = 500;
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Deletes Events `ttl` after their last write, until `closing` is cancelled. A `ttl` of zero disables this.
-pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
+pub(crate) async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
     let Some(id) = api.registry.id("", "events").filter(|_| !ttl.is_zero()) else { return };
     let mut expiries = Expiries::new(ttl);
     let mut events = ListWatch::new(&api.store, id, |view: &View<'_, LabIndex>| {

@@ -18,7 +18,7 @@ const CA_NAME: &[u8] = b"service-lab-ca";
 const MAX_BYTES: u64 = 64 << 10;
 
 /// Returns a kubeconfig for a server, as YAML. Falls back to JSON, which is also valid YAML, if the YAML serializer fails.
-pub fn render(server: &str, ca_pem: &str, token: &Token) -> String {
+pub(crate) fn render(server: &str, ca_pem: &str, token: &Token) -> String {
     let config = json!({
         "apiVersion": "v1",
         "kind": "Config",

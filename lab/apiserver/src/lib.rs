@@ -6,7 +6,7 @@
 //! ```text
 //! http (router, auth, params, encode) -> registry (resources, strategy, verbs) -> store (view, tx, log, watch)
 //!                                             |                                  |
-//!                                         machinery                        allocators::Ledger (allocated IPs and ports)
+//!                                         machinery                        allocators::Allocations (allocated IPs and ports)
 //! ```
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
@@ -19,19 +19,19 @@ use service_lab_store as store;
 
 mod address;
 pub mod bootstrap;
-pub mod discovery;
-pub mod event_ttl;
+mod discovery;
+mod event_ttl;
 mod follow;
 pub mod gc;
 pub mod http;
-pub mod kubeconfig;
+mod kubeconfig;
 pub mod local;
-pub mod metrics;
-pub mod namespace_defaults;
+mod metrics;
+mod namespace_defaults;
 pub mod namespace_lifecycle;
-pub mod openapi;
+mod openapi;
 pub mod pod_annotations;
 pub mod registry;
-pub mod repair;
+mod repair;
 pub mod server;
 mod unallocated;

@@ -13,7 +13,7 @@ use crate::registry::error::ApiError;
 use crate::registry::object;
 use crate::registry::options::{DeleteOptions, Preconditions, Propagation, WriteOptions};
 use crate::registry::resource_info::ResourceInfo;
-use crate::registry::verbs::{self, Answer, Api, Computed, Rules, WriteOutcome};
+use crate::registry::verbs::{self, Api, Computed, ResponseBody, Rules, WriteOutcome};
 use crate::registry::{LabIndex, Target};
 use crate::store::{ResourceId, Stored, Watch};
 
@@ -34,9 +34,9 @@ pub const SERVICES: GroupResource = ("", "services");
 /// Nodes.
 pub const NODES: GroupResource = ("", "nodes");
 /// Namespaces.
-pub const NAMESPACES: GroupResource = ("", "namespaces");
+pub(crate) const NAMESPACES: GroupResource = ("", "namespaces");
 /// ServiceAccounts.
-pub const SERVICE_ACCOUNTS: GroupResource = ("", "serviceaccounts");
+pub(crate) const SERVICE_ACCOUNTS: GroupResource = ("", "serviceaccounts");
 /// ConfigMaps.
 pub const CONFIG_MAPS: GroupResource = ("", "configmaps");
 /// Events, in their stored form.
@@ -50,11 +50,6 @@ impl Local {
     /// Creates a client that writes as the field manager `manager`.
     pub fn new(api: Arc<Api>, manager: &'static str) -> Self {
         Self { api, manager }
-    }
-
-    /// Returns the API that the client calls.
-    pub fn api(&self) -> &Api {
-        &self.api
     }
 
     fn target(&self, kind: GroupResource, namespace: &str, name: &str) -> Result<Target, ApiError> {
@@ -208,10 +203,10 @@ impl Local {
 }
 
 fn response_body(outcome: WriteOutcome) -> Result<Value, ApiError> {
-    match outcome.answer {
-        Answer::Stored(stored) => Ok(object::parse(&stored.body)),
-        Answer::Value(value) => Ok(value),
-        Answer::Status(status) => {
+    match outcome.response {
+        ResponseBody::Stored(stored) => Ok(object::parse(&stored.body)),
+        ResponseBody::Value(value) => Ok(value),
+        ResponseBody::Status(status) => {
             serde_json::to_value(status).map_err(|error| ApiError::internal(&error.to_string()))
         }
     }

@@ -9,14 +9,13 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry as Metrics;
-pub use service_api::metrics_text::plain;
 
 use crate::registry::LabIndex;
 use crate::registry::ledger_index::Usage;
 use crate::store::Store;
 
 /// Returns all allocator metrics of the lab in the OpenMetrics text format.
-pub fn render(store: &Store<LabIndex>) -> Result<String, fmt::Error> {
+pub(crate) fn render(store: &Store<LabIndex>) -> Result<String, fmt::Error> {
     let mut metrics = Metrics::default();
     let usage = store.read(|view| {
         view.index().services.attempts.register(&mut metrics);

@@ -32,15 +32,15 @@ const DESCRIPTION_TEXT: &str = "Contains a CA bundle that can be used to verify 
 
 /// The default objects to create in each namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Defaults {
+pub(crate) struct Defaults {
     /// Whether to create the ServiceAccount `default`.
-    pub account: bool,
+    pub(crate) account: bool,
     /// The server's CA certificate in PEM format, for `kube-root-ca.crt`. If it is `None`, the ConfigMap is not created.
-    pub root_ca: Option<String>,
+    pub(crate) root_ca: Option<String>,
 }
 
 /// Maintains the default objects of all namespaces until `closing` is cancelled.
-pub async fn run(api: Arc<Api>, defaults: Defaults, closing: CancellationToken) {
+pub(crate) async fn run(api: Arc<Api>, defaults: Defaults, closing: CancellationToken) {
     let kinds = [NAMESPACES, SERVICE_ACCOUNTS, CONFIG_MAPS];
     let ids: Vec<_> = kinds.iter().filter_map(|(group, resource)| api.registry.id(group, resource)).collect();
     let mut events = follow(&api, ids);

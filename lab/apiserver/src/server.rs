@@ -14,19 +14,19 @@ use jiff::Timestamp;
 use rustls::ServerConfig;
 use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
 use service_tls::server::{Options, serve};
-use service_tls::{Authority, TlsError, write_private};
+use service_tls::{CertificateAuthority, TlsError, write_private};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::bootstrap::{self, BootstrapError, Keeper, RangeOrigin};
+use crate::bootstrap::{self, BootstrapError, RangeOrigin};
 use crate::http::auth::Token;
 use crate::http::documents::{Discovery, Health};
-use crate::http::heavy::Heavy;
+use crate::http::heavy::HeavyRequests;
 use crate::http::metrics::RequestMetrics;
 use crate::http::pods::PodServer;
 use crate::http::resources::ServerState;
-use crate::http::router::{App, Beside, router, trusting};
+use crate::http::router::{App, ExtraRouter, router, trusting};
 use crate::namespace_defaults::Defaults;
 use crate::registry::verbs::Api;
 use crate::registry::{Allocation, LabIndex, Registry, kinds};
@@ -53,7 +53,8 @@ pub struct Controllers {
 
 impl Controllers {
     /// All controllers.
-    pub const ALL: Self = Self { garbage_collector: true, namespaces: true, accounts: true, root_ca: true };
+    pub(crate) const ALL: Self =
+        Self { garbage_collector: true, namespaces: true, accounts: true, root_ca: true };
     /// No controllers, so that objects change only on a client's request.
     pub const NONE: Self =
         Self { garbage_collector: false, namespaces: false, accounts: false, root_ca: false };
@@ -141,7 +142,7 @@ pub enum BuildError {
 }
 
 /// Opens the configured store and creates the system objects.
-pub fn open(config: &LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildError> {
+pub(crate) fn open(config: &LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildError> {
     let registry = Registry::new(kinds::entries());
     let primary = primary_family(config);
     let families = if config.service_cidrs.len() > 1 {
@@ -189,14 +190,14 @@ pub async fn build(config: LabConfig) -> Result<Bound, BuildError> {
     let listener = listen(&config).await?;
     let address = local_address(&listener, &config)?;
     let api = open(&config, address)?;
-    Bound::new(config, listener, address, api, Keeper::First)
+    Bound::new(config, listener, address, api)
 }
 
 /// Binds the port of an additional server for a store that is already open.
 pub async fn build_on(config: LabConfig, api: Arc<Api>) -> Result<Bound, BuildError> {
     let listener = listen(&config).await?;
     let address = local_address(&listener, &config)?;
-    Bound::new(config, listener, address, api, Keeper::Another)
+    Ok(Bound { bootstrap_settings: None, ..Bound::new(config, listener, address, api)? })
 }
 
 async fn listen(config: &LabConfig) -> Result<TcpListener, BuildError> {
@@ -258,9 +259,9 @@ fn app(api: Arc<Api>, token: Token, address: SocketAddr) -> Arc<App> {
         health: Health::default(),
         discovery,
         metrics: RequestMetrics::default(),
-        heavy: Heavy::default(),
+        heavy: HeavyRequests::default(),
         pods: OnceLock::new(),
-        beside: OnceLock::new(),
+        extra_router: OnceLock::new(),
     })
 }
 
@@ -270,12 +271,12 @@ pub struct Bound {
     listener: TcpListener,
     address: SocketAddr,
     tls: Arc<ServerConfig>,
-    authority: Authority,
+    authority: CertificateAuthority,
     app: Arc<App>,
     controllers: Controllers,
     event_ttl: Duration,
-    bootstrap_settings: bootstrap::Settings,
-    keeper: Keeper,
+    /// `None` for an additional server, which leaves the system objects to the server that opened the store.
+    bootstrap_settings: Option<bootstrap::Settings>,
 }
 
 impl Bound {
@@ -284,13 +285,12 @@ impl Bound {
         listener: TcpListener,
         address: SocketAddr,
         api: Arc<Api>,
-        keeper: Keeper,
     ) -> Result<Self, BuildError> {
         let client_address = local_client_address(address);
         let bootstrap_settings = bootstrap_settings(&config, address);
         let authority = match &config.data_dir {
-            Some(dir) => Authority::load_or_generate(dir)?,
-            None => Authority::generate()?,
+            Some(dir) => CertificateAuthority::load_or_generate(dir)?,
+            None => CertificateAuthority::generate()?,
         };
         let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
         let mut names = loopback.to_vec();
@@ -317,14 +317,8 @@ impl Bound {
             app,
             controllers: config.controllers,
             event_ttl: config.event_ttl,
-            bootstrap_settings,
-            keeper,
+            bootstrap_settings: Some(bootstrap_settings),
         })
-    }
-
-    /// Returns the address that the server listens on.
-    pub fn addr(&self) -> SocketAddr {
-        self.address
     }
 
     /// The URL for clients on this machine.
@@ -334,7 +328,7 @@ impl Bound {
 
     /// Returns the addresses at which other machines can reach a server that listens on all addresses. The list is empty if the
     /// server listens on a single address.
-    pub fn addresses_of_machine(&self) -> Vec<SocketAddr> {
+    pub fn external_addresses(&self) -> Vec<SocketAddr> {
         address::external_addresses(self.address)
     }
 
@@ -365,8 +359,8 @@ impl Bound {
 
     /// Passes the requests for `root` and all paths under it to `router`, which must do its own authentication. `root` must not end with a
     /// slash. Only the first call has an effect.
-    pub fn serve_beside(&self, root: &'static str, router: Router) {
-        let _ = self.app.beside.set(Beside { root, router });
+    pub fn mount(&self, root: &'static str, router: Router) {
+        let _ = self.app.extra_router.set(ExtraRouter { root, router });
     }
 
     /// Returns the server as a tower service. The service requires the token, just as network connections do.
@@ -394,8 +388,9 @@ impl Bound {
         }
         let defaults = self.namespace_defaults();
         tasks.spawn(namespace_defaults::run(self.api(), defaults, app.shared.closing.clone()));
-        let bootstrap_settings = self.bootstrap_settings.clone();
-        tasks.spawn(bootstrap::keep(self.api(), bootstrap_settings, self.keeper, app.shared.closing.clone()));
+        if let Some(settings) = self.bootstrap_settings.clone() {
+            tasks.spawn(bootstrap::maintain(self.api(), settings, app.shared.closing.clone()));
+        }
         tasks.spawn(event_ttl::run(self.api(), self.event_ttl, app.shared.closing.clone()));
         tasks.spawn(repair::run(self.api(), app.shared.closing.clone()));
         tasks.spawn(unallocated::run(self.api(), app.shared.closing.clone()));

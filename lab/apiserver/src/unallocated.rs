@@ -139,7 +139,7 @@ fn state_of(api: &Api, stored: &Stored) -> State {
     match result {
         _ if service.metadata.deletion_timestamp.is_some() => State::NothingToDo,
         Ok(()) if values_of(&planned) != values_of(&service) => State::Allocatable,
-        Err(PlanError::Internal(_)) => State::Blocked,
+        Err(PlanError::Internal { .. }) => State::Blocked,
         Ok(()) | Err(PlanError::Invalid(_)) => State::NothingToDo,
     }
 }

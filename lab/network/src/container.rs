@@ -24,15 +24,15 @@ pub(crate) enum Workload {
 /// A container. Dropping it kills its processes.
 #[derive(Debug)]
 pub(crate) struct Container {
-    pub name: String,
-    pub image: String,
-    pub environment: Vec<(String, String)>,
+    pub(crate) name: String,
+    pub(crate) image: String,
+    pub(crate) environment: Vec<(String, String)>,
     /// The paths at which a cluster would mount non-empty volumes.
     mount_paths: Vec<String>,
-    pub workload: Workload,
+    pub(crate) workload: Workload,
     /// Whether the container exists only for one attached session, as with `kubectl run -i`.
-    pub stdin_once: bool,
-    pub sandbox: Arc<Sandbox>,
+    pub(crate) stdin_once: bool,
+    pub(crate) sandbox: Arc<Sandbox>,
 }
 
 impl Container {

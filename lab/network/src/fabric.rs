@@ -12,7 +12,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::{
     error::NetworkError,
-    layout::{self, NodePlace, host_address, host_prefix_len, node_network_prefix_len},
+    layout::{self, NodeAddresses, host_address, host_prefix_len, node_network_prefix_len},
     leftovers::{self, LockFile},
     links::Links,
     namespace::{self, Namespace},
@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The nodes.
-    pub nodes: Vec<NodePlace>,
+    pub nodes: Vec<NodeAddresses>,
     /// The ranges of cluster IPs. The host routes them through the first node.
     pub service_ranges: Vec<IpNet>,
 }
@@ -44,7 +44,7 @@ pub struct Fabric {
 #[derive(Debug)]
 struct Node {
     /// The node's name, addresses and pod CIDRs.
-    place: NodePlace,
+    layout: NodeAddresses,
     namespace: Namespace,
     links: Links,
 }
@@ -53,7 +53,7 @@ struct Node {
 #[derive(Debug)]
 pub(crate) struct PodLink {
     /// The pod's network namespace.
-    pub namespace: Namespace,
+    pub(crate) namespace: Namespace,
     /// The name of the node's end of the veth pair.
     link: String,
     /// The index of the pod's node in `Fabric::nodes`.
@@ -62,7 +62,7 @@ pub(crate) struct PodLink {
 
 impl Fabric {
     /// Creates the nodes' namespaces and connects them. First removes any networks left behind by labs that were killed.
-    pub async fn make(settings: Settings) -> Result<Self, NetworkError> {
+    pub async fn create(settings: Settings) -> Result<Self, NetworkError> {
         layout::check_node_count(&settings.nodes)?;
         if !nix::unistd::geteuid().is_root() {
             return Err(NetworkError::NotRoot);
@@ -97,16 +97,16 @@ impl Fabric {
         for ip in node_addresses {
             self.host_links.add_address(bridge, host_address(ip), node_network_prefix_len(ip)).await?;
         }
-        for (number, place) in settings.nodes.iter().enumerate() {
-            let node = self.create_node(number, place, bridge).await?;
+        for (number, layout) in settings.nodes.iter().enumerate() {
+            let node = self.create_node(number, layout, bridge).await?;
             self.nodes.push(node);
         }
         for node in &self.nodes {
             let eth0 = node.links.index("eth0").await?;
-            for other in settings.nodes.iter().filter(|other| **other != node.place) {
+            for other in settings.nodes.iter().filter(|other| **other != node.layout) {
                 add_pod_routes(&node.links, eth0, other).await?;
             }
-            add_pod_routes(&self.host_links, bridge, &node.place).await?;
+            add_pod_routes(&self.host_links, bridge, &node.layout).await?;
         }
         let first_node_addresses =
             settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
@@ -120,23 +120,28 @@ impl Fabric {
         Ok(())
     }
 
-    async fn create_node(&self, number: usize, place: &NodePlace, bridge: u32) -> Result<Node, NetworkError> {
-        let namespace = Namespace::create(&layout::node_namespace(&self.id, &place.name))?;
+    async fn create_node(
+        &self,
+        number: usize,
+        layout: &NodeAddresses,
+        bridge: u32,
+    ) -> Result<Node, NetworkError> {
+        let namespace = Namespace::create(&layout::node_namespace(&self.id, &layout.name))?;
         set_sysctls(&namespace, true)?;
         self.host_links.create_veth_pair(&layout::uplink(&self.id, number), &namespace, Some(bridge)).await?;
         let links = Links::of(&namespace)?;
         links.bring_up("lo").await?;
         let eth0 = links.bring_up("eth0").await?;
-        for ip in &place.addresses {
+        for ip in &layout.addresses {
             links.add_address(eth0, *ip, node_network_prefix_len(*ip)).await?;
             links.add_route(default_route(*ip), eth0, Some(host_address(*ip))).await?;
         }
-        Ok(Node { place: place.clone(), namespace, links })
+        Ok(Node { layout: layout.clone(), namespace, links })
     }
 
     /// Returns the network namespaces of the nodes, by node name.
     pub fn nodes(&self) -> HashMap<String, Namespace> {
-        self.nodes.iter().map(|node| (node.place.name.clone(), node.namespace.clone())).collect()
+        self.nodes.iter().map(|node| (node.layout.name.clone(), node.namespace.clone())).collect()
     }
 
     /// Returns the ranges of cluster IPs.
@@ -146,7 +151,7 @@ impl Fabric {
 
     /// Returns the host's addresses in the node network.
     pub fn machine_addresses(&self) -> Vec<IpAddr> {
-        let node_addresses = self.nodes.first().into_iter().flat_map(|node| &node.place.addresses);
+        let node_addresses = self.nodes.first().into_iter().flat_map(|node| &node.layout.addresses);
         node_addresses.map(|ip| host_address(*ip)).collect()
     }
 
@@ -157,7 +162,7 @@ impl Fabric {
         (namespace, name): (&str, &str),
         addresses: &[IpAddr],
     ) -> Result<Option<PodLink>, NetworkError> {
-        let Some(node_number) = self.nodes.iter().position(|candidate| candidate.place.name == node) else {
+        let Some(node_number) = self.nodes.iter().position(|candidate| candidate.layout.name == node) else {
             return Ok(None);
         };
         let number = self.next_pod_number.fetch_add(1, Ordering::Relaxed);
@@ -184,7 +189,7 @@ impl Fabric {
                 |ip: IpAddr| IpNet::new(ip, host_prefix_len(ip)).map_err(|_| NetworkError::Family(ip));
             let has_same_family = |candidate: &&IpAddr| candidate.is_ipv4() == ip.is_ipv4();
             let gateway =
-                *node.place.addresses.iter().find(has_same_family).ok_or(NetworkError::Family(*ip))?;
+                *node.layout.addresses.iter().find(has_same_family).ok_or(NetworkError::Family(*ip))?;
             // The node's address is the pod's gateway, so it is added to the node's end of every pod link.
             node.links.add_address(node_end_index, gateway, host_prefix_len(gateway)).await?;
             node.links.add_route(host_route(*ip)?, node_end_index, None).await?;
@@ -218,7 +223,7 @@ impl Fabric {
 }
 
 /// Adds routes to a node's pod ranges through the node's address.
-async fn add_pod_routes(links: &Links, link: u32, node: &NodePlace) -> Result<(), NetworkError> {
+async fn add_pod_routes(links: &Links, link: u32, node: &NodeAddresses) -> Result<(), NetworkError> {
     for range in &node.pod_ranges {
         if let Some(next_hop) = node.addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
             links.add_route(*range, link, Some(*next_hop)).await?;

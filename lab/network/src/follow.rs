@@ -37,7 +37,7 @@ use crate::{
     process,
     program::program,
     sandbox::CommandContext,
-    server::{self, ContainerContext, Ended, PodTermination},
+    server::{self, ContainerContext, PodTermination, Termination},
     service_links,
     serving::{self, PortConfig},
     upload::Uploads,
@@ -177,7 +177,12 @@ impl Pods {
     }
 
     /// Returns the environment in which a container's commands run. An empty name selects the pod's first container.
-    pub(crate) fn place(&self, namespace: &str, name: &str, container: &str) -> Option<CommandContext> {
+    pub(crate) fn command_context(
+        &self,
+        namespace: &str,
+        name: &str,
+        container: &str,
+    ) -> Option<CommandContext> {
         let resolver = self.resolver().map(|ip| dns::resolv_conf(ip, namespace));
         self.with_pod(namespace, name, |pod| {
             let container = pod.container(container)?;
@@ -210,7 +215,7 @@ impl Pods {
 
     /// Reports that a container has terminated because its command could not be started.
     pub(crate) fn report_not_started(&self, (namespace, name): (&str, &str), container: &str) {
-        let ended = Ended::Container { name: container.to_owned(), code: process::NOT_STARTED };
+        let ended = Termination::Container { name: container.to_owned(), code: process::NOT_STARTED };
         let _ = self.0.termination_sender.send((namespace.to_owned(), name.to_owned(), ended));
     }
 
@@ -263,7 +268,7 @@ impl Pods {
     }
 
     /// Waits for the next container exit or pod eviction, and returns it with the pod's namespace and name.
-    pub async fn ended(&self) -> (String, String, Ended) {
+    pub async fn next_termination(&self) -> (String, String, Termination) {
         match self.0.termination_receiver.lock().await.recv().await {
             Some(ended) => ended,
             None => std::future::pending().await,
@@ -500,10 +505,10 @@ impl PodSyncer<'_> {
         }
         drop(pods);
         for (name, restarts) in new {
-            let Some(place) = self.pods.place(&key.0, &key.1, &name) else { return };
+            let Some(command_context) = self.pods.command_context(&key.0, &key.1, &name) else { return };
             let Some(log) = self.pods.log(&key.0, &key.1) else { return };
             let context = ContainerContext {
-                place,
+                command_context,
                 namespace: key.0.as_str().into(),
                 name: key.1.as_str().into(),
                 container: name.as_str().into(),

@@ -17,7 +17,7 @@ use crate::{fabric::Fabric, namespace::Namespace};
 impl Fabric {
     /// Listens on each node's loopback address and forwards the connections to `server`, the API server's address on the host.
     /// Dropping the returned set stops the forwarding.
-    pub fn pass_on_to(&self, server: SocketAddr) -> JoinSet<()> {
+    pub fn forward_to(&self, server: SocketAddr) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for (node, namespace) in self.nodes() {
             match listen(&namespace, server.port()) {

@@ -19,7 +19,7 @@ const MAX_NAME_LENGTH: usize = 200;
 
 /// A node and its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodePlace {
+pub struct NodeAddresses {
     /// The node's name.
     pub name: String,
     /// The node's addresses, at most one for each IP family.
@@ -83,7 +83,7 @@ pub(crate) const fn host_prefix_len(address: IpAddr) -> u8 {
 }
 
 /// Returns the networks that a lab with these nodes and Service ranges needs exclusively.
-pub(crate) fn required_networks(nodes: &[NodePlace], services: &[IpNet]) -> Vec<IpNet> {
+pub(crate) fn required_networks(nodes: &[NodeAddresses], services: &[IpNet]) -> Vec<IpNet> {
     let node_networks = nodes.first().into_iter().flat_map(|node| &node.addresses);
     let node_networks = node_networks
         .filter_map(|ip| IpNet::new(host_address(*ip), node_network_prefix_len(*ip)).ok())
@@ -93,7 +93,7 @@ pub(crate) fn required_networks(nodes: &[NodePlace], services: &[IpNet]) -> Vec<
 }
 
 /// Checks that there is at least one node, and not more than the limit.
-pub(crate) fn check_node_count(nodes: &[NodePlace]) -> Result<(), NetworkError> {
+pub(crate) fn check_node_count(nodes: &[NodeAddresses]) -> Result<(), NetworkError> {
     match nodes.len() {
         0 => Err(NetworkError::NoNodes),
         asked if asked > MAX_NODES => Err(NetworkError::TooManyNodes { asked, most: MAX_NODES }),
@@ -131,8 +131,8 @@ mod tests {
         texts.iter().map(|text| text.parse().unwrap()).collect()
     }
 
-    fn node() -> NodePlace {
-        NodePlace {
+    fn node() -> NodeAddresses {
+        NodeAddresses {
             name: "k8s-node-1".to_owned(),
             addresses: vec!["192.168.10.20".parse().unwrap()],
             pod_ranges: nets(&["10.244.1.0/24"]),

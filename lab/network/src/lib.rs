@@ -49,9 +49,9 @@ pub mod wget;
 pub use error::NetworkError;
 pub use fabric::{Fabric, Settings};
 pub use follow::{Pods, follow};
-pub use layout::NodePlace;
+pub use layout::NodeAddresses;
 pub use namespace::Namespace;
 pub use sandbox::init;
-pub use server::Ended;
+pub use server::Termination;
 
 use service_tls::unverified as tls;

@@ -21,9 +21,9 @@ pub(crate) struct Log {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Written {
     /// The number of the last line.
-    pub last: u64,
+    pub(crate) last: u64,
     /// Whether the log is closed, so that no more lines will follow.
-    pub closed: bool,
+    pub(crate) closed: bool,
 }
 
 impl Default for Log {

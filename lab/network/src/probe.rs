@@ -62,8 +62,10 @@ impl Pods {
         let (node, ip) = running_target.ok().flatten().ok_or("the container is not running")?;
         if let Some(command) = probe.pointer("/exec/command").and_then(Value::as_array) {
             let command: Vec<&str> = command.iter().filter_map(Value::as_str).collect();
-            let place = self.place(namespace, name, container_name).ok_or("the container is not running")?;
-            return probe_exec(place, &command, time_limit).await;
+            let command_context = self
+                .command_context(namespace, name, container_name)
+                .ok_or("the container is not running")?;
+            return probe_exec(command_context, &command, time_limit).await;
         }
         let route = ProbeRoute { node, ip };
         if let Some(get) = probe.get("httpGet") {
@@ -162,15 +164,20 @@ async fn probe_http(
 }
 
 /// Runs a command in the pod.
-async fn probe_exec(place: CommandContext, command: &[&str], time_limit: Duration) -> Result<(), String> {
+async fn probe_exec(
+    command_context: CommandContext,
+    command: &[&str],
+    time_limit: Duration,
+) -> Result<(), String> {
     let Some((program, arguments)) = command.split_first() else {
         return Err("the probe has no command".to_owned());
     };
     let mut process = Command::new(program);
     process.args(arguments).kill_on_drop(true).stdin(std::process::Stdio::null());
     process.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
-    let child =
-        sandbox::spawn(place, process).await.map_err(|error| format!("command not started: {error}"))?;
+    let child = sandbox::spawn(command_context, process)
+        .await
+        .map_err(|error| format!("command not started: {error}"))?;
     match timeout(time_limit, child.wait_with_output()).await {
         Err(_) => Err(format!(
             "command timed out: {:?} timed out after {}s",

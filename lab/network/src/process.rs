@@ -13,7 +13,7 @@ use crate::{
     log::Log,
     program::{Program, StorageLimit},
     sandbox::{self, Sandbox},
-    server::{ContainerContext, Ended},
+    server::{ContainerContext, Termination},
 };
 
 const CHUNK_BYTES: usize = 16 * 1024;
@@ -27,11 +27,11 @@ pub(crate) async fn run(context: ContainerContext, program: Program, hint: Optio
     let mut command = Command::new(&program.command);
     command.args(&program.arguments).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let ended = match sandbox::spawn(context.place.clone(), command).await {
+    let ended = match sandbox::spawn(context.command_context.clone(), command).await {
         Ok(child) => {
             tokio::select! {
-                code = log_until_exit(child, &context.place.sandbox, &context.log) => context.container_exit(code),
-                message = wait_for_storage_limit(&context.place.sandbox, program.limit) => Ended::Evicted(message),
+                code = log_until_exit(child, &context.command_context.sandbox, &context.log) => context.container_exit(code),
+                message = wait_for_storage_limit(&context.command_context.sandbox, program.limit) => Termination::Evicted(message),
             }
         }
         Err(error) => {
@@ -42,7 +42,7 @@ pub(crate) async fn run(context: ContainerContext, program: Program, hint: Optio
     if let Some(hint) = hint.filter(|_| ended != context.container_exit(0)) {
         context.log.write(hint.trim_end().to_owned());
     }
-    context.place.sandbox.stop();
+    context.command_context.sandbox.stop();
     context.report_termination(ended);
 }
 

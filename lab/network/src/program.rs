@@ -14,18 +14,18 @@ const RUN_COMMANDS_ANNOTATION: &str = "/metadata/annotations/lab.service-control
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Program {
     /// The program.
-    pub command: String,
+    pub(crate) command: String,
     /// Its arguments.
-    pub arguments: Vec<String>,
+    pub(crate) arguments: Vec<String>,
     /// The container's ephemeral storage limit.
-    pub limit: Option<StorageLimit>,
+    pub(crate) limit: Option<StorageLimit>,
 }
 
 /// How much local storage a container may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StorageLimit {
     /// The limit in bytes.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// The limit as written in the spec.
     text: String,
 }

@@ -56,7 +56,7 @@ pub(crate) fn target(
     endpoint_selector: usize,
 ) -> Result<Target, TargetError> {
     // The field `whose` says whether the request is for a pod or for a Service.
-    match pod_request.whose {
+    match pod_request.parent_kind {
         ParentKind::Pod => pod_target(
             &local.get(PODS, pod_request.namespace, pod_request.name).unwrap_or_default(),
             pod_request.port,

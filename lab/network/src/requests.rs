@@ -11,7 +11,7 @@ use axum::{
 };
 use futures::{StreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
-use service_lab_apiserver::http::pods::{Answering, PodRequest, PodServer, PodVerb};
+use service_lab_apiserver::http::pods::{PodRequest, PodServer, PodVerb, ResponseFuture};
 
 use crate::{
     container::{Container, Workload},
@@ -52,7 +52,7 @@ impl Pods {
 }
 
 impl PodServer for Pods {
-    fn answer(&self, pod_request: PodRequest<'_>, request: Request) -> Answering {
+    fn handle(&self, pod_request: PodRequest<'_>, request: Request) -> ResponseFuture {
         if pod_request.verb == PodVerb::Proxy {
             let to = proxy::target(self.local(), &pod_request, self.next_round_robin());
             let (rest, secure) = (pod_request.rest.to_owned(), pod_request.scheme == "https");
@@ -64,7 +64,7 @@ impl PodServer for Pods {
         Box::pin(async move {
             pods.wait_for_network(&namespace, &name).await;
             let container = query.all("container").last().unwrap_or_default();
-            let place = pods.place(&namespace, &name, container);
+            let command_context = pods.command_context(&namespace, &name, container);
             let log = pods.log(&namespace, &name);
             let tty = query.flag("tty");
             let rejection = match verb {
@@ -82,7 +82,7 @@ impl PodServer for Pods {
                     Err(reason) => error_response(StatusCode::BAD_REQUEST, &reason),
                 };
             }
-            let (Some(place), Some(log)) = (place, log) else {
+            let (Some(command_context), Some(log)) = (command_context, log) else {
                 return error_response(StatusCode::BAD_REQUEST, &format!("pod {name:?} is not running"));
             };
             match verb {
@@ -93,13 +93,13 @@ impl PodServer for Pods {
                         };
                         exec_request.hint =
                             pods.with_container((&namespace, &name), container, hint).flatten();
-                        exec::upgrade(request, Job::Command(Box::new(place), exec_request)).await
+                        exec::upgrade(request, Job::Command(Box::new(command_context), exec_request)).await
                     }
                     Err(reason) => error_response(StatusCode::BAD_REQUEST, &reason),
                 },
                 PodVerb::Attach => exec::upgrade(request, Job::Follow(log)).await,
                 PodVerb::PortForward | PodVerb::Proxy | PodVerb::Log => {
-                    forward::upgrade(request, place.namespace, &query).await
+                    forward::upgrade(request, command_context.namespace, &query).await
                 }
             }
         })

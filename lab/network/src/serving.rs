@@ -64,13 +64,13 @@ impl Protocol {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PortConfig {
     /// The protocol.
-    pub protocol: Protocol,
+    pub(crate) protocol: Protocol,
     /// The port number.
-    pub port: u16,
+    pub(crate) port: u16,
     /// How the port responds.
-    pub response_mode: ResponseMode,
+    pub(crate) response_mode: ResponseMode,
     /// If set, every request is handled as if it had this path and query (`--http-override`).
-    pub http_override: Option<String>,
+    pub(crate) http_override: Option<String>,
 }
 
 impl PortConfig {
@@ -109,7 +109,7 @@ pub(crate) fn container_port(container: &Value, port: &Value) -> Option<u16> {
 }
 
 /// Returns a pod's sidecars and main containers, in the order in which they start.
-fn lasting_containers(pod: &Value) -> impl Iterator<Item = &Value> {
+fn long_running_containers(pod: &Value) -> impl Iterator<Item = &Value> {
     let list = |name: &str| pod["spec"][name].as_array().into_iter().flatten();
     list("initContainers").filter(|init| init["restartPolicy"] == "Always").chain(list("containers"))
 }
@@ -122,9 +122,9 @@ fn has_unknown_ports(pod: &Value, container: &Value) -> bool {
 /// Returns the ports that a pod's probes use but none of its containers declares, each with the first container that probes it.
 pub(crate) fn probed_ports(pod: &Value) -> Vec<(&Value, PortConfig)> {
     let mut taken: BTreeSet<_> =
-        lasting_containers(pod).flat_map(listening_ports).map(|port| port.socket()).collect();
+        long_running_containers(pod).flat_map(listening_ports).map(|port| port.socket()).collect();
     let mut all = Vec::new();
-    for container in lasting_containers(pod).filter(|container| has_unknown_ports(pod, container)) {
+    for container in long_running_containers(pod).filter(|container| has_unknown_ports(pod, container)) {
         let handlers = ["httpGet", "tcpSocket", "grpc"].into_iter().flat_map(|kind| probes(container, kind));
         let ports = handlers.filter_map(|handler| listener_for_port(container, &handler["port"], None));
         all.extend(ports.filter(|port| taken.insert(port.socket())).map(|port| (container, port)));
@@ -154,7 +154,7 @@ pub(crate) fn undeclared_ports(pod: &Value, container: &Value, services: &[Value
     let specs = services.iter().map(|service| &service["spec"]).filter(selects);
     let targets = specs.filter_map(|spec| spec["ports"].as_array()).flatten();
     let probed = probed_ports(pod).into_iter().map(|(_, port)| port);
-    let open: Vec<_> = lasting_containers(pod).flat_map(listening_ports).chain(probed).collect();
+    let open: Vec<_> = long_running_containers(pod).flat_map(listening_ports).chain(probed).collect();
     targets
         .filter_map(|port| listener_for_port(container, &port["targetPort"], port["protocol"].as_str()))
         .filter(|target| open.iter().all(|port| port.socket() != target.socket()))

@@ -19,7 +19,7 @@ use self::registry::verbs::Api;
 pub mod demo;
 mod events;
 pub mod nodes;
-pub mod workloads;
+mod workloads;
 
 #[cfg(test)]
 mod testing;
@@ -40,7 +40,7 @@ pub async fn run(
     let controllers = Local::new(api, "kube-controller-manager");
     let (nodes, node_loss, workloads) = tokio::join!(
         nodes::run(&kubelets, simulated_nodes, prober, closing.cancelled()),
-        nodes::watch_over(&controllers, nodes::Times::default(), closing.cancelled()),
+        nodes::monitor_nodes(&controllers, nodes::Delays::default(), closing.cancelled()),
         workloads::run(&controllers, closing.cancelled()),
     );
     for error in [nodes.err(), node_loss.err(), workloads.err()].into_iter().flatten() {

@@ -105,18 +105,12 @@ impl<I: Index> Store<I> {
 
     /// Returns why the store is not writable, or `None` if it is writable. During a failure, reads and watches continue, and the store
     /// tries to recover by itself.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn failure(&self) -> Option<String> {
         let timeout_message = || "timed out waiting for a disk write".to_owned();
         self.inner
             .failure_state
             .cause()
             .or_else(|| self.inner.has_timed_out.load(Ordering::Relaxed).then(timeout_message))
-    }
-
-    /// Returns a channel that holds the cause of the current disk failure, or `None` if there is no failure. Unlike [`Self::trouble`], it
-    /// does not report a slow disk.
-    pub fn watch_trouble(&self) -> watch::Receiver<Option<String>> {
-        self.inner.failure_state.watch()
     }
 
     /// Acquires the writer's lock, or returns `None` after [`LOCK_TIMEOUT`]. On a multi-threaded runtime, the thread's other tasks move to
@@ -193,20 +187,13 @@ impl<I: Index> Store<I> {
     }
 
     /// Runs a transaction only for its result, and discards its changes. Like [`Self::write`], it gives up waiting for a disk that hangs.
-    pub fn try_dry_run<T, E>(
+    pub fn dry_run<T, E>(
         &self,
         work: impl FnOnce(&mut Tx<'_, I>) -> Result<T, E>,
     ) -> Result<T, WriteError<E>> {
         let mut writer = self.lock_writer().ok_or(WriteError::Storage(StoreError::Slow))?;
         let state = self.inner.state.read();
         work(&mut Tx::new(&state, &mut writer.workspace)).map_err(WriteError::Aborted)
-    }
-
-    /// Like [`Self::try_dry_run`], but waits for the disk without a limit.
-    pub fn dry_run<T>(&self, work: impl FnOnce(&mut Tx<'_, I>) -> T) -> T {
-        let mut writer = self.inner.writer.lock();
-        let state = self.inner.state.read();
-        work(&mut Tx::new(&state, &mut writer.workspace))
     }
 
     /// Watches all changes to the resource after `revision`. The caller must first check that `revision` is at most

@@ -205,7 +205,7 @@ pub enum WriteError<E> {
 #[error("too old resource version: {requested} ({oldest})")]
 pub struct Gone {
     /// The requested revision.
-    pub requested: u64,
+    pub(crate) requested: u64,
     /// The oldest revision a watch can start from.
-    pub oldest: u64,
+    pub(crate) oldest: u64,
 }

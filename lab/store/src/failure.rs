@@ -1,30 +1,22 @@
-//! Tracks whether the store is writable, and notifies the recovery thread and all subscribers.
+//! Tracks whether the store is writable, and notifies the recovery thread.
 //!
 //! This module does no disk I/O.
 
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::watch;
 
 /// The reason why the store is not writable, if there is one.
+#[derive(Default)]
 pub(super) struct FailureState {
     state: Mutex<State>,
     changed: Condvar,
-    /// Publishes the cause to the store's users.
-    cause_sender: watch::Sender<Option<String>>,
 }
 
 #[derive(Default)]
 struct State {
     cause: Option<String>,
     closed: bool,
-}
-
-impl Default for FailureState {
-    fn default() -> Self {
-        Self { state: Mutex::default(), changed: Condvar::new(), cause_sender: watch::Sender::new(None) }
-    }
 }
 
 impl FailureState {
@@ -34,7 +26,6 @@ impl FailureState {
         if state.cause.is_none() {
             tracing::error!(cause, "the store is not writable; serving reads and retrying");
             state.cause = Some(cause.to_owned());
-            self.cause_sender.send_replace(Some(cause.to_owned()));
             self.changed.notify_all();
         }
     }
@@ -43,18 +34,12 @@ impl FailureState {
     pub(super) fn record_recovery(&self) {
         if self.state.lock().cause.take().is_some() {
             tracing::info!("the store is writable again");
-            self.cause_sender.send_replace(None);
         }
     }
 
     /// Returns the cause of the current failure, if there is one.
     pub(super) fn cause(&self) -> Option<String> {
         self.state.lock().cause.clone()
-    }
-
-    /// Subscribes to changes of the cause.
-    pub(super) fn watch(&self) -> watch::Receiver<Option<String>> {
-        self.cause_sender.subscribe()
     }
 
     /// Records that the store is closing, which ends all waits.

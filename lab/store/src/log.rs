@@ -43,11 +43,6 @@ impl Log {
         Self { events: VecDeque::new(), limits, bytes: 0, oldest: revision }
     }
 
-    /// The oldest revision from which a watch can start. The log has every event after this revision.
-    pub(super) fn oldest(&self) -> u64 {
-        self.oldest
-    }
-
     /// Returns the number of events, and the number of bytes that stay in memory only because of those events.
     pub(super) fn size(&self) -> (usize, usize) {
         (self.events.len(), self.bytes)

@@ -38,11 +38,11 @@ impl StoreOptions {
 #[derive(Clone, Copy, Debug)]
 pub struct History {
     /// The maximum number of events.
-    pub max_events: usize,
+    pub(crate) max_events: usize,
     /// The maximum total size, in bytes, of the old object versions that stay in memory only because the log refers to them.
-    pub max_bytes: usize,
+    pub(crate) max_bytes: usize,
     /// The number of events that are kept regardless of their size.
-    pub min_events: usize,
+    pub(crate) min_events: usize,
 }
 
 impl Default for History {

@@ -122,21 +122,6 @@ impl<'a, I: Index> View<'a, I> {
         self.state.table(resource).map(|table| table.list(namespace, after)).into_iter().flatten()
     }
 
-    /// Returns the number of objects of the resource, without iterating over them.
-    pub fn count(&self, resource: ResourceId) -> usize {
-        self.state.table(resource).map_or(0, Table::count)
-    }
-
-    /// Returns the number of objects of the resource in one namespace, without iterating over them.
-    pub fn count_in(&self, resource: ResourceId, namespace: &str) -> usize {
-        self.state.table(resource).map_or(0, |table| table.count_in(namespace))
-    }
-
-    /// The oldest revision a watch of the resource can start from.
-    pub fn oldest_revision(&self, resource: ResourceId) -> u64 {
-        self.state.logs.get(usize::from(resource.0)).map_or(self.state.revision, Log::oldest)
-    }
-
     /// Returns the sizes for metrics, without iterating over the objects.
     pub fn stats(&self, resource: ResourceId) -> ResourceStats {
         let (events, event_bytes) = self.state.logs.get(usize::from(resource.0)).map_or((0, 0), Log::size);

@@ -42,11 +42,6 @@ impl Table {
         self.count
     }
 
-    /// How many objects the namespace has.
-    pub(super) fn count_in(&self, namespace: &str) -> usize {
-        self.position(namespace).map_or(0, |at| self.namespaces[at].1.len())
-    }
-
     /// The total size of all objects' JSON, in bytes.
     pub(super) fn body_bytes(&self) -> usize {
         self.body_bytes

@@ -1,14 +1,9 @@
 //! The values that pass between the store and its callers.
 
-use std::{
-    io::{self, Write},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
-
-use super::text::KindFirst;
 
 /// Identifies a resource by its index in `StoreOptions::resource_names`. The index does not change while the process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -38,33 +33,6 @@ impl Stored {
     /// Parses the object. The store wrote `body` itself, so an error indicates memory corruption.
     pub fn parse(&self) -> serde_json::Result<Value> {
         serde_json::from_slice(&self.body)
-    }
-
-    /// Whether storing `candidate` would change only the resource version. The JSON is compared while it is serialized, without a buffer.
-    ///
-    /// As a side effect, `metadata.resourceVersion` of `candidate` is set to `self.revision`. This is harmless, because a put overwrites
-    /// that field.
-    pub fn is_same_but_version(&self, candidate: &mut Value) -> bool {
-        let Some(metadata) = candidate.get_mut("metadata").and_then(Value::as_object_mut) else {
-            return false;
-        };
-        metadata.insert("resourceVersion".to_owned(), Value::String(self.revision.to_string()));
-        let mut rest = ComparingWriter(&self.body);
-        serde_json::to_writer(&mut rest, &KindFirst(candidate)).is_ok() && rest.0.is_empty()
-    }
-}
-
-/// A writer that compares its input with the expected bytes, and fails at the first difference. It holds the bytes not yet compared.
-struct ComparingWriter<'a>(&'a [u8]);
-
-impl Write for ComparingWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 = self.0.strip_prefix(bytes).ok_or(io::ErrorKind::InvalidData)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
 

@@ -63,9 +63,4 @@ impl<I: Index> Watch<I> {
         }
         self.position
     }
-
-    /// Returns the watched resource.
-    pub fn resource(&self) -> ResourceId {
-        self.resource
-    }
 }

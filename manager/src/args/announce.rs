@@ -5,13 +5,14 @@ use std::{net::SocketAddr, path::PathBuf};
 use clap::Args;
 use service_api::names::dns_subdomain;
 
-use super::optional::LoadBalancerFlags;
-use super::{ConnectionFlags, GoDuration, LoggingArgs, ServingArgs};
+use super::features::LoadBalancerArgs;
+use super::{ConnectionArgs, GoDuration, LoggingArgs, ServingArgs};
 
+/// Flags of `announce`.
 #[derive(Debug, Args)]
 #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
 #[command(mut_arg("secure_port", |port| port.default_value("10267")))]
-pub(crate) struct AnnounceArgs {
+pub struct AnnounceArgs {
     /// Name of this node's Node object.
     #[arg(long, env = "SCM_NODE_NAME", value_name = "NAME", value_parser = node_name)]
     pub(crate) node_name: String,
@@ -19,9 +20,9 @@ pub(crate) struct AnnounceArgs {
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) connection: ConnectionFlags,
+    pub(crate) connection: ConnectionArgs,
     #[command(flatten)]
-    pub(crate) load_balancer: LoadBalancerFlags,
+    pub(crate) load_balancer: LoadBalancerArgs,
     /// Also announce from nodes with the label node.kubernetes.io/exclude-from-external-load-balancers.
     #[arg(long, env = "SCM_IGNORE_EXCLUDE_LB")]
     pub(crate) ignore_exclude_lb: bool,

@@ -5,15 +5,16 @@ use std::{num::NonZeroUsize, path::PathBuf};
 use clap::{Args, ValueEnum};
 use service_allocators::NodePortRange;
 use service_api::labels::Selector;
-use service_controllers::check::{CheckReport, Ignore};
-use service_controllers::explain::report::Severity;
+use service_controllers_diagnostics::check::{CheckReport, Ignore};
+use service_controllers_diagnostics::explain::report::Severity;
 
-use super::optional::{Cidrs, EndpointFlags, cidrs};
-use super::{ColorMode, LoggingArgs, PlaceArgs, selector};
+use super::features::{Cidrs, EndpointArgs, cidrs};
+use super::{ClusterArgs, ColorMode, LoggingArgs, selector};
 
+/// Flags of `check`.
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "flags")]
-pub(crate) struct CheckArgs {
+pub struct CheckArgs {
     /// Check manifests or a dump instead of the cluster: files, directories or archives; `-` is standard input.
     #[arg(
         short,
@@ -69,9 +70,9 @@ pub(crate) struct CheckArgs {
     #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value = "100")]
     pub(crate) max_endpoints_per_slice: NonZeroUsize,
     #[command(flatten)]
-    pub(crate) endpoints: EndpointFlags,
+    pub(crate) endpoints: EndpointArgs,
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) cluster: ClusterArgs,
     /// Output format.
     #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
     pub(crate) output: CheckFormat,
@@ -111,13 +112,12 @@ pub(crate) enum CheckFormat {
 }
 
 /// The lowest severity that makes a command fail.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum FailOn {
     #[value(alias = "error")]
     Problem,
     Warning,
     Note,
-    #[default]
     #[value(alias = "none")]
     Never,
 }

@@ -1,9 +1,9 @@
 //! Parses `--controllers`, which selects the controllers to run, with the same names and semantics as kube-controller-manager.
 
-use std::{collections::BTreeSet, fmt, str::FromStr};
+use std::{collections::BTreeMap, str::FromStr};
 
 use clap::Args;
-use service_controllers::controller::ControllerId;
+use service_controllers_runtime::controller::Controller;
 
 /// The `--controllers` flag of `lab` and `run`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -24,115 +24,32 @@ pub struct ControllersArg {
     pub selection: ControllerSelection,
 }
 
-/// A controller of this project.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Controller {
-    /// Manages the EndpointSlices of Services with a selector.
-    EndpointSlice,
-    /// Manages the legacy Endpoints objects.
-    Endpoints,
-    /// Mirrors manually written Endpoints into EndpointSlices.
-    EndpointSliceMirroring,
-    /// Manages the finalizers and conditions of ServiceCIDRs.
-    ServiceCidr,
-    /// Allocates the addresses and ports of Services, if the API server does not.
-    ServiceAllocation,
-    /// Compares IPAddresses with Services and ServiceCIDRs.
-    IpAddressAudit,
-    /// Maintains a NodePort object for each node port of a Service.
-    NodePortAudit,
-    /// Manages the finalizers and conditions of NodePortRanges.
-    NodePortRange,
-    /// Reports how full ServicePools are.
-    ServicePool,
-    /// Deletes objects whose owners no longer exist. It runs only in the lab.
-    GarbageCollector,
-    /// Deletes the contents of terminating namespaces. It runs only in the lab.
-    Namespace,
-    /// Creates the ServiceAccount `default` in every namespace. It runs only in the lab.
-    ServiceAccount,
-    /// Creates the ConfigMap `kube-root-ca.crt` in every namespace. It runs only in the lab.
-    RootCa,
+/// The controllers that replace the endpoint controllers of kube-controller-manager.
+pub(crate) const ENDPOINT_CONTROLLERS: [Controller; 3] =
+    [Controller::Slices, Controller::Endpoints, Controller::Mirrors];
+
+pub(crate) const GARBAGE_COLLECTOR: &str = "garbage-collector-controller";
+pub(crate) const NAMESPACE: &str = "namespace-controller";
+pub(crate) const SERVICE_ACCOUNT: &str = "serviceaccount-controller";
+pub(crate) const ROOT_CA: &str = "root-ca-certificate-publisher-controller";
+/// The controllers of kube-controller-manager that only the lab's API server implements.
+pub(crate) const LAB_ONLY: [&str; 4] = [GARBAGE_COLLECTOR, NAMESPACE, SERVICE_ACCOUNT, ROOT_CA];
+
+/// The full names of the controllers that `--controllers` can enable.
+fn names() -> impl Iterator<Item = &'static str> {
+    let names = Controller::UPSTREAM.into_iter().chain(Controller::LEDGER).map(Controller::name);
+    names.chain(LAB_ONLY).chain(Controller::OPTIONAL.map(Controller::name))
 }
 
-impl Controller {
-    /// Every variant.
-    pub const ALL: [Self; 13] = [
-        Self::EndpointSlice,
-        Self::Endpoints,
-        Self::EndpointSliceMirroring,
-        Self::ServiceCidr,
-        Self::ServiceAllocation,
-        Self::IpAddressAudit,
-        Self::NodePortAudit,
-        Self::NodePortRange,
-        Self::ServicePool,
-        Self::GarbageCollector,
-        Self::Namespace,
-        Self::ServiceAccount,
-        Self::RootCa,
-    ];
-
-    /// The controllers that `*` does not enable, because they need CRDs that must be installed first.
-    const DISABLED_BY_DEFAULT: [Self; 5] = [
-        Self::ServiceAllocation,
-        Self::IpAddressAudit,
-        Self::NodePortAudit,
-        Self::NodePortRange,
-        Self::ServicePool,
-    ];
-
-    /// The controllers that replace the endpoint controllers of kube-controller-manager.
-    pub(crate) const ENDPOINTS: [Self; 3] =
-        [Self::EndpointSlice, Self::Endpoints, Self::EndpointSliceMirroring];
-
-    /// The name in `--controllers`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::EndpointSlice => "endpointslice-controller",
-            Self::Endpoints => "endpoints-controller",
-            Self::EndpointSliceMirroring => "endpointslice-mirroring-controller",
-            Self::ServiceCidr => "service-cidr-controller",
-            Self::ServiceAllocation => "service-allocation-controller",
-            Self::IpAddressAudit => "ip-address-audit-controller",
-            Self::NodePortAudit => "node-port-audit-controller",
-            Self::NodePortRange => "node-port-range-controller",
-            Self::ServicePool => "service-pool-controller",
-            Self::GarbageCollector => "garbage-collector-controller",
-            Self::Namespace => "namespace-controller",
-            Self::ServiceAccount => "serviceaccount-controller",
-            Self::RootCa => "root-ca-certificate-publisher-controller",
-        }
+/// For upstream's controllers, the short name is the legacy name that kube-controller-manager still accepts.
+fn short_name(name: &str) -> &str {
+    match name {
+        "endpoints-controller" => "endpoint",
+        "endpointslice-mirroring-controller" => "endpointslicemirroring",
+        GARBAGE_COLLECTOR => "garbagecollector",
+        ROOT_CA => "root-ca-cert-publisher",
+        _ => name.trim_end_matches("-controller"),
     }
-
-    /// The short name. For upstream's controllers, it is the legacy name that kube-controller-manager still accepts.
-    const fn alias(self) -> &'static str {
-        match self {
-            Self::EndpointSlice => "endpointslice",
-            Self::Endpoints => "endpoint",
-            Self::EndpointSliceMirroring => "endpointslicemirroring",
-            Self::ServiceCidr => "service-cidr",
-            Self::ServiceAllocation => "service-allocation",
-            Self::IpAddressAudit => "ip-address-audit",
-            Self::NodePortAudit => "node-port-audit",
-            Self::NodePortRange => "node-port-range",
-            Self::ServicePool => "service-pool",
-            Self::GarbageCollector => "garbagecollector",
-            Self::Namespace => "namespace",
-            Self::ServiceAccount => "serviceaccount",
-            Self::RootCa => "root-ca-cert-publisher",
-        }
-    }
-
-    pub(crate) fn by_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|controller| controller.name() == name || controller.alias() == name)
-    }
-}
-
-/// These controllers have no variant in [`Controller`], because adding one to that public enum would be a breaking change.
-fn optional_by_name(name: &str) -> Option<ControllerId> {
-    ControllerId::optional()
-        .find(|id| id.name() == name || id.name().strip_suffix("-controller") == Some(name))
 }
 
 /// Whether an unknown name may belong to a newer upstream controller. A name that resembles one of ours counts as a typo instead.
@@ -145,7 +62,7 @@ fn may_be_upstream_controller(name: &str) -> bool {
     let is_word = |word: &str| {
         !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
     };
-    name.split('-').all(is_word) && !name.starts_with("endpoint") && !names().into_iter().any(is_close)
+    name.split('-').all(is_word) && !name.starts_with("endpoint") && !names().any(is_close)
 }
 
 /// The controllers of kube-controller-manager that this project does not implement. `--controllers` may enable them, which has no effect.
@@ -240,7 +157,7 @@ const UPSTREAM_ONLY_LEGACY_NAMES: &[&str] = &[
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectionError {
     /// A name is unknown.
-    #[error("unknown controller {0:?}; expected one of {known}", known = names().join(", "))]
+    #[error("unknown controller {0:?}; expected one of {known}", known = names().collect::<Vec<_>>().join(", "))]
     Unknown(String),
     /// `none` is combined with other names.
     #[error("`none` cannot be combined with other names")]
@@ -250,68 +167,51 @@ pub enum SelectionError {
     Empty,
 }
 
-fn names() -> Vec<&'static str> {
-    Controller::ALL
-        .into_iter()
-        .map(Controller::name)
-        .chain(ControllerId::optional().map(ControllerId::name))
-        .collect()
-}
-
 /// A list of names: `*` for all, `name`, `-name`, or `none` alone. An earlier entry wins over a later one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ControllerSelection {
-    text: String,
-    enabled: BTreeSet<Controller>,
-    /// The names that cause a warning, because this project has no such controller.
-    not_ours: Vec<String>,
+    /// The full names in the list, and whether each is enabled.
+    named: BTreeMap<&'static str, bool>,
+    /// The names for which `*` stands. Empty if the list has no `*`.
+    starred: Vec<&'static str>,
+    /// The names that cause a warning. The list either enables a controller that only upstream implements, or disables an unknown name.
+    pub(crate) foreign: Vec<String>,
 }
 
 impl ControllerSelection {
     /// Whether a controller is enabled.
-    pub fn enables(&self, controller: Controller) -> bool {
-        self.enabled.contains(&controller)
+    pub(crate) fn enables(&self, controller: Controller) -> bool {
+        self.enables_name(controller.name())
     }
 
-    /// For an optional controller, returns `Some(true)` if the list has `name`, `Some(false)` if it has `-name`, and otherwise `None`.
-    pub(crate) fn mention(&self, controller: ControllerId) -> Option<bool> {
-        let mut entries = self.text.split(',').map(str::trim);
-        entries
-            .find(|entry| optional_by_name(entry.trim_start_matches('-')) == Some(controller))
-            .map(|entry| !entry.starts_with('-'))
+    pub(crate) fn enables_name(&self, name: &str) -> bool {
+        self.entry(name).unwrap_or_else(|| self.starred.contains(&name))
+    }
+
+    /// Returns `Some(true)` if the list has `name`, `Some(false)` if it has `-name`, and otherwise `None`.
+    pub(crate) fn entry(&self, name: &str) -> Option<bool> {
+        self.named.get(name).copied()
+    }
+
+    /// The enabled controllers, except those that only the lab has.
+    pub fn enabled(&self) -> impl Iterator<Item = Controller> + '_ {
+        Controller::all().filter(|controller| self.enables(*controller))
     }
 
     /// Whether the list enables a controller that only this project has. Such a list was not copied from kube-controller-manager's flags.
     pub(crate) fn enables_extension(&self) -> bool {
-        Controller::DISABLED_BY_DEFAULT.into_iter().any(|controller| self.enables(controller))
-            || ControllerId::optional().any(|controller| self.mention(controller) == Some(true))
+        self.enabled().any(|controller| !Controller::UPSTREAM.contains(&controller))
     }
 
-    /// Whether the list contains `*`.
     pub(crate) fn has_star(&self) -> bool {
-        self.text.split(',').any(|entry| entry.trim() == "*")
+        !self.starred.is_empty()
     }
 
-    /// The enabled controllers.
-    pub fn enabled(&self) -> impl Iterator<Item = Controller> + '_ {
-        self.enabled.iter().copied()
-    }
-
-    /// The names that cause a warning. The list either enables a controller that only upstream implements, or disables an unknown name.
-    pub fn not_ours(&self) -> &[String] {
-        &self.not_ours
-    }
-
-    /// Whether the list contains `*` and does not name the controller, so that `*` decides whether the controller runs.
-    pub fn leaves_to_star(&self, controller: Controller) -> bool {
-        let mut entries = self.text.split(',').map(str::trim);
-        let named = |entry: &str| Controller::by_name(entry.strip_prefix('-').unwrap_or(entry));
-        self.has_star() && entries.all(|entry| named(entry) != Some(controller))
-    }
-
-    /// Whether a controller is enabled by its name and not just by `*`.
-    pub fn names(&self, controller: Controller) -> bool {
-        self.text.split(',').any(|entry| Controller::by_name(entry.trim()) == Some(controller))
+    /// Makes `*`, if the list has it, stand for more controllers.
+    pub(crate) fn extend_star(&mut self, controllers: impl IntoIterator<Item = Controller>) {
+        if self.has_star() {
+            self.starred.extend(controllers.into_iter().map(Controller::name));
+        }
     }
 }
 
@@ -319,46 +219,29 @@ impl FromStr for ControllerSelection {
     type Err = SelectionError;
 
     fn from_str(text: &str) -> Result<Self, SelectionError> {
-        let entries: Vec<&str> = text.split(',').map(str::trim).collect();
-        let mut selection = Self { text: text.to_owned(), enabled: BTreeSet::new(), not_ours: Vec::new() };
-        if entries == ["none"] {
+        let mut selection = Self::default();
+        if text.trim() == "none" {
             return Ok(selection);
         }
-        let (mut decided, mut has_star) = (BTreeSet::new(), false);
-        for entry in entries {
+        for entry in text.split(',').map(str::trim) {
             let (name, enable) = entry.strip_prefix('-').map_or((entry, true), |name| (name, false));
-            match (name, Controller::by_name(name)) {
+            match (name, names().find(|known| *known == name || short_name(known) == name)) {
                 ("", _) => return Err(SelectionError::Empty),
                 ("none", _) => return Err(SelectionError::NoneWithOthers),
-                ("*", _) if enable => has_star = true,
-                (_, Some(controller)) => {
-                    if decided.insert(controller) && enable {
-                        selection.enabled.insert(controller);
-                    }
+                ("*", _) if enable => {
+                    selection.starred = [Controller::UPSTREAM.map(Controller::name), LAB_ONLY].concat();
                 }
-                _ if optional_by_name(name).is_some() => {}
+                (_, Some(known)) => {
+                    selection.named.entry(known).or_insert(enable);
+                }
                 _ if UPSTREAM_ONLY.contains(&name) || UPSTREAM_ONLY_LEGACY_NAMES.contains(&name) => {
-                    if enable {
-                        selection.not_ours.push(name.to_owned());
-                    }
+                    selection.foreign.extend(enable.then(|| name.to_owned()));
                 }
-                _ if !enable && may_be_upstream_controller(name) => selection.not_ours.push(name.to_owned()),
+                _ if !enable && may_be_upstream_controller(name) => selection.foreign.push(name.to_owned()),
                 _ => return Err(SelectionError::Unknown(name.to_owned())),
             }
         }
-        if has_star {
-            let is_enabled_by_star = |controller: &Controller| {
-                !decided.contains(controller) && !Controller::DISABLED_BY_DEFAULT.contains(controller)
-            };
-            selection.enabled.extend(Controller::ALL.into_iter().filter(is_enabled_by_star));
-        }
         Ok(selection)
-    }
-}
-
-impl fmt::Display for ControllerSelection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 
@@ -369,13 +252,16 @@ mod tests {
     use super::*;
 
     fn enabled(text: &str) -> Vec<&'static str> {
-        text.parse::<ControllerSelection>().unwrap().enabled().map(Controller::name).collect()
+        let selection: ControllerSelection = text.parse().unwrap();
+        names().filter(|name| selection.enables_name(name)).collect()
     }
 
     #[rstest]
     #[case("none", &[])]
     #[case("endpointslice-controller", &["endpointslice-controller"])]
     #[case("endpoint,endpointslice", &["endpointslice-controller", "endpoints-controller"])]
+    #[case("endpointslicemirroring,garbagecollector,root-ca-cert-publisher,load-balancer",
+        &["endpointslice-mirroring-controller", GARBAGE_COLLECTOR, ROOT_CA, "load-balancer-controller"])]
     #[case("-endpoints-controller", &[])]
     #[case("*,-endpoints-controller,-garbage-collector-controller,-namespace-controller,-service-cidr-controller,\
         -serviceaccount-controller,-root-ca-certificate-publisher-controller",
@@ -388,32 +274,35 @@ mod tests {
 
     #[test]
     fn a_star_enables_the_controllers_that_need_no_crds() {
-        assert_eq!(enabled("*").len(), Controller::ALL.len() - Controller::DISABLED_BY_DEFAULT.len());
+        assert_eq!(enabled("*"), [Controller::UPSTREAM.map(Controller::name), LAB_ONLY].concat());
         assert!(enabled("*,node-port-audit-controller").contains(&"node-port-audit-controller"));
-        let is_left_to_star =
-            |text: &str| text.parse::<ControllerSelection>().unwrap().leaves_to_star(Controller::ServicePool);
-        assert!(is_left_to_star("*") && is_left_to_star("*,-endpoint"));
-        assert!(
-            !is_left_to_star("endpoint")
-                && !is_left_to_star("*,-service-pool-controller")
-                && !is_left_to_star("*,service-pool")
-        );
+    }
+
+    #[rstest]
+    #[case("*", true)]
+    #[case("*,-endpoint", true)]
+    #[case("endpoint", false)]
+    #[case("*,-service-pool-controller", false)]
+    fn a_star_can_stand_for_more_controllers(#[case] text: &str, #[case] is_enabled: bool) {
+        let mut selection: ControllerSelection = text.parse().unwrap();
+        selection.extend_star([Controller::Pools]);
+        assert_eq!(selection.enables(Controller::Pools), is_enabled);
     }
 
     #[test]
     fn upstream_controller_names_are_kept_for_a_warning() {
         let selection: ControllerSelection =
             "endpoints-controller,job-controller,-ttl-controller,nodelifecycle".parse().unwrap();
-        assert_eq!(selection.not_ours(), ["job-controller", "nodelifecycle"]);
-        assert!(selection.names(Controller::Endpoints));
-        assert!(!selection.names(Controller::EndpointSlice));
+        assert_eq!(selection.foreign, ["job-controller", "nodelifecycle"]);
+        assert!(selection.enables(Controller::Endpoints));
+        assert!(!selection.enables(Controller::Slices));
     }
 
     #[test]
     fn an_unknown_controller_can_be_disabled() {
         let selection: ControllerSelection = "*,-not-yet-invented-controller".parse().unwrap();
-        assert_eq!(selection.not_ours(), ["not-yet-invented-controller"]);
-        assert!(selection.enables(Controller::EndpointSlice));
+        assert_eq!(selection.foreign, ["not-yet-invented-controller"]);
+        assert!(selection.enables(Controller::Slices));
     }
 
     #[rstest]

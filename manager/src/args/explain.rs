@@ -2,30 +2,31 @@
 
 use std::{net::IpAddr, num::NonZeroUsize, path::PathBuf};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
+use service_allocators::NodePortRange;
 use service_api::labels::Selector;
-use service_controllers::explain::{Kind, Subject};
+use service_controllers_diagnostics::explain::{Kind, Subject};
+use service_history::logs::ObjectName;
 
-use super::{LoggingArgs, PlaceArgs, selector};
-use crate::logs::ObjectName;
+use super::{ClusterArgs, ColorMode, EndpointArgs, LoggingArgs, OutputFormat, selector};
 
 /// Flags of `explain`.
-#[derive(Debug, Clone, PartialEq, Args)]
+#[derive(Debug, Args)]
 pub struct ExplainArgs {
     /// The object to explain: `service demo/hello`, `pod demo/hello-1`, `endpointslice demo/hello-x7k2p`, `ip 10.96.0.10`,
     /// `node-port 30080`, `servicecidr kubernetes`, `nodeportrange kubernetes` or `servicepool gold`. `svc/hello`, a DNS name and a URL
     /// work too. `services` with -n, -l or -A explains several Services.
     #[arg(value_name = "KIND NAME", required = true, num_args = 1..=2)]
-    pub target: Vec<String>,
+    pub(crate) target: Vec<String>,
     /// Namespace of the object; also used for manifests that set no namespace. Defaults to the context's namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
-    pub namespace: Option<String>,
+    pub(crate) namespace: Option<String>,
     /// Explain all Services or pods that match this label selector, such as `app=web,tier!=db`.
     #[arg(short = 'l', long, env = "SCM_SELECTOR", value_name = "SELECTOR", value_parser = selector)]
-    pub selector: Option<Selector>,
+    pub(crate) selector: Option<Selector>,
     /// The connection to the API server.
     #[command(flatten)]
-    pub place: PlaceArgs,
+    pub(crate) cluster: ClusterArgs,
     /// Read manifests or a dump instead of the cluster: files, directories or archives; `-` is standard input.
     #[arg(
         short = 'f',
@@ -35,49 +36,35 @@ pub struct ExplainArgs {
         value_name = "FILE[,FILE]",
         value_delimiter = ','
     )]
-    pub dump: Vec<PathBuf>,
+    pub(crate) dump: Vec<PathBuf>,
     /// Output format.
     #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
-    pub output: ExplainFormat,
+    pub(crate) output: OutputFormat,
     /// Maximum rows per table in text output.
     #[arg(long, env = "SCM_SHOW", value_name = "N", default_value = "20")]
-    pub show: NonZeroUsize,
+    pub(crate) show: NonZeroUsize,
     /// The cluster's maximum number of endpoints per EndpointSlice.
     #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value = "100")]
-    pub max_endpoints_per_slice: NonZeroUsize,
+    pub(crate) max_endpoints_per_slice: NonZeroUsize,
     /// When to use color.
     #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
-    pub color: ColorMode,
+    pub(crate) color: ColorMode,
     /// Logging.
     #[command(flatten)]
-    pub logging: LoggingArgs,
-}
-
-/// The output format of an explanation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ExplainFormat {
-    /// Human-readable text.
-    Text,
-    /// JSON.
-    Json,
-    /// YAML.
-    Yaml,
-}
-
-/// When to use color.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ColorMode {
-    /// On terminals, unless `NO_COLOR` is set.
-    Auto,
-    /// Always.
-    Always,
-    /// Never.
-    Never,
+    pub(crate) logging: LoggingArgs,
+    /// Explain the Services of all namespaces.
+    #[arg(short = 'A', long, env = "SCM_ALL_NAMESPACES", help_heading = None)]
+    pub(crate) all_namespaces: bool,
+    /// The API server's node port range. Defaults to 30000-32767, widened to include the ports in use.
+    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST", help_heading = None)]
+    pub(crate) service_node_port_range: Option<NodePortRange>,
+    #[command(flatten)]
+    pub(crate) endpoints: EndpointArgs,
 }
 
 /// Why the arguments do not identify an object to explain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SubjectError {
+pub(crate) enum SubjectError {
     /// An unknown kind.
     #[error(
         "unknown kind {0:?}: expected service, pod, endpointslice, ip, node-port, servicecidr, nodeportrange or servicepool before the name, as in `explain service NAME`"
@@ -105,7 +92,7 @@ pub enum SubjectError {
 
 impl ExplainArgs {
     /// Returns the subject to explain. `default_namespace` applies if the arguments specify no namespace.
-    pub fn subject(&self, default_namespace: &str) -> Result<Subject, SubjectError> {
+    pub(crate) fn subject(&self, default_namespace: &str) -> Result<Subject, SubjectError> {
         match &self.selector {
             Some(selector) => self.subject_from_selector(selector, default_namespace),
             None if self.all_services() && self.namespace.is_some() => {
@@ -174,6 +161,12 @@ impl ExplainArgs {
                 _ => Err(SubjectError::Port(name.to_owned())),
             },
             "servicecidr" | "servicecidrs" => Ok(Subject::Cidr(name.to_owned())),
+            "nodeportrange" | "nodeportranges" => {
+                Ok(Subject::Range { kind: Kind::NodePortRange, name: name.to_owned() })
+            }
+            "servicepool" | "servicepools" => {
+                Ok(Subject::Range { kind: Kind::ServicePool, name: name.to_owned() })
+            }
             _ => Err(SubjectError::Kind(kind)),
         }
     }
@@ -302,6 +295,8 @@ mod tests {
     #[case(&["ip", "fd00::1"], Subject::Address("fd00::1".parse().unwrap()))]
     #[case(&["10.96.0.10"], Subject::Address("10.96.0.10".parse().unwrap()))]
     #[case(&["servicecidr", "kubernetes"], Subject::Cidr("kubernetes".to_owned()))]
+    #[case(&["nodeportrange", "kubernetes"], Subject::Range { kind: Kind::NodePortRange, name: "kubernetes".to_owned() })]
+    #[case(&["ServicePools.service-control-plane.io/gold"], Subject::Range { kind: Kind::ServicePool, name: "gold".to_owned() })]
     #[case(&["hello.demo.svc.cluster.local."], service("demo", "hello"))]
     #[case(&["service", "hello.demo"], service("demo", "hello"))]
     #[case(&["http://hello.demo:80"], service("demo", "hello"))]

@@ -252,11 +252,11 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::args::Program;
+    use crate::args::Cli;
 
     fn help(words: &[&str]) -> String {
         let arguments: Vec<OsString> = ["scm"].iter().chain(words).map(OsString::from).collect();
-        arrange(Program::command(), &arguments).try_get_matches_from(&arguments).unwrap_err().to_string()
+        arrange(Cli::command(), &arguments).try_get_matches_from(&arguments).unwrap_err().to_string()
     }
 
     fn assert_fits(text: &str) {
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn short_help_fits_a_terminal() {
         assert_fits(&help(&["-h"]));
-        for command in Program::command().get_subcommands() {
+        for command in Cli::command().get_subcommands() {
             let name = command.get_name();
             let text = help(&[name, "-h"]);
             assert_fits(&text);
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn long_help_has_every_flag_with_a_wrapped_description() {
-        for command in Program::command().get_subcommands() {
+        for command in Cli::command().get_subcommands() {
             let text = help(&[command.get_name(), "--help"]);
             for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(Arg::get_long) {
                 assert!(text.contains(&format!("--{flag}")), "{flag}: {text}");

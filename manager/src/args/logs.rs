@@ -6,55 +6,43 @@ use std::{
     str::FromStr,
 };
 
-use clap::{
-    ArgMatches, Args, Command, FromArgMatches as _, ValueEnum, error::ErrorKind, parser::ValueSource,
-};
+use clap::{Args, ValueEnum, error::ErrorKind};
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use service_api::duration::DurationError;
+use service_history::logs::ObjectName;
 
-use super::{DurationError, GoDuration, PlaceArgs, output, selector};
-use crate::logs::ObjectName;
+use super::{ClusterArgs, GoDuration, selector};
 
 /// Arguments of `logs`.
-#[derive(Debug, Clone, PartialEq, Eq, Args)]
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
 pub struct LogsArgs {
     /// Logs to merge by time, in any log format and optionally gzipped; `-` is standard input. If no file is named and standard input
     /// is a terminal, the logs are read from the cluster or the lab.
     #[arg(value_name = "FILE", default_value = "-")]
-    pub files: Vec<PathBuf>,
+    pub(crate) files: Vec<PathBuf>,
     /// Show only lines about this object, address or node port, such as `shop/web`, `web.shop.svc`, `node/a`, `servicepool/gold`,
     /// `10.1.0.5:80` or `30080`. A name alone matches in every namespace.
     #[arg(long, env = "SCM_OBJECT", value_name = "[NAMESPACE/]NAME")]
-    pub object: Option<ObjectName>,
+    pub(crate) object: Option<ObjectName>,
     /// Show only lines about Services and pods that match this label selector. Queries the API server.
     #[arg(short = 'l', long, env = "SCM_SELECTOR", value_name = "SELECTOR", value_parser = valid_selector, conflicts_with = "object")]
-    pub selector: Option<String>,
+    pub(crate) selector: Option<String>,
     /// Show only lines about objects in this namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
-    pub namespace: Option<String>,
+    pub(crate) namespace: Option<String>,
     /// The API server for `--from-cluster` and `--selector`.
     #[command(flatten)]
-    pub place: PlaceArgs,
+    pub(crate) cluster: ClusterArgs,
     /// Show only lines from this controller; the suffix `-controller` is optional.
     #[arg(long, env = "SCM_CONTROLLER", value_name = "NAME")]
-    pub controller: Option<String>,
-    /// Show only lines from this time on: a duration before now, such as `10m`, or a time in UTC, such as `2026-12-28T10:35`.
-    #[arg(long, env = "SCM_SINCE", value_name = "TIME")]
-    pub since: Option<GoDuration>,
+    pub(crate) controller: Option<String>,
     /// Show only lines of this severity or higher.
     #[arg(long, env = "SCM_LEVEL", value_name = "LEVEL")]
-    pub level: Option<LineLevel>,
+    pub(crate) level: Option<LineLevel>,
     /// Show only lines with this reconcile ID, taken from an Event's annotation or a trace.
     #[arg(long, env = "SCM_ID", value_name = "ID")]
-    pub id: Option<String>,
-    /// Output format.
-    #[arg(long, short, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
-    pub output: LinesFormat,
-}
-
-// The flags that cannot be added to `LogsArgs`, because that struct is part of the released public API. This is not a doc comment, because
-// clap would use a doc comment as the command's description.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub(crate) struct LogsFlags {
+    pub(crate) id: Option<String>,
     /// Show only lines up to this time, in the same forms as --since.
     #[arg(long, env = "SCM_UNTIL", value_name = "TIME")]
     pub(crate) until: Option<Moment>,
@@ -65,91 +53,81 @@ pub(crate) struct LogsFlags {
     /// List the outages of all Services, with their lengths and causes. -o wide prints every row and name, and -o json each outage.
     #[arg(long, env = "SCM_OUTAGES")]
     pub(crate) outages: bool,
-    /// The value of `--since`, which is a duration or a point in time. `LogsArgs::since` can hold only a duration.
-    #[arg(skip)]
-    pub(crate) since: Option<Moment>,
-    #[arg(skip)]
-    pub(crate) wide: bool,
-    #[command(flatten)]
-    pub(crate) source: SourceFlags,
-}
-
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub(crate) struct SourceFlags {
     /// Read the logs of our pods, or of the lab, even if standard input is not a terminal.
     #[arg(long, env = "SCM_FROM_CLUSTER")]
     pub(crate) from_cluster: bool,
     /// Keep printing new lines, also from restarted and new pods. Implies --from-cluster.
     #[arg(short, long, env = "SCM_FOLLOW")]
     pub(crate) follow: bool,
+    /// Show only lines from this time on: a duration before now, such as `10m`, or a time in UTC, such as `2026-12-28T10:35`.
+    #[arg(long, env = "SCM_SINCE", value_name = "TIME")]
+    pub(crate) since: Option<Moment>,
+    /// Output format.
+    #[arg(long, short, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
+    pub(crate) output: LinesFormat,
 }
 
-impl LogsFlags {
-    pub(super) fn declare(command: Command) -> Command {
-        // If `--since` is a point in time, `LogsArgs::since` gets a zero duration as a placeholder. `read` parses the flag's text again.
-        let duration = |text: &str| {
-            text.parse::<Moment>().map(|moment| match moment {
-                Moment::Ago(duration) => duration,
-                Moment::At(_) => GoDuration(std::time::Duration::ZERO),
-            })
-        };
-        let command = Self::augment_args(command).mut_arg("since", |flag| flag.value_parser(duration));
-        output::add_formats::<LinesFormat>(command, &[output::WIDE, output::YAML])
-    }
+fn conflict(message: &str) -> Result<(), clap::Error> {
+    Err(clap::Error::raw(ErrorKind::ArgumentConflict, message))
+}
 
-    pub(super) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = |id: &str| matches.get_raw(id)?.next()?.to_str();
-        let conflict = |message: &str| Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
-        let since = given("since").and_then(|text| text.parse().ok());
-        let mut flags =
-            Self { since, wide: given("output") == Some("wide"), ..Self::from_arg_matches(matches)? };
-        let SourceFlags { from_cluster, follow } = flags.source;
-        if matches.value_source("files") == Some(ValueSource::DefaultValue) {
-            flags.source.from_cluster |= follow || io::stdin().is_terminal();
-        } else if from_cluster {
+impl LogsArgs {
+    /// Decides whether the logs come from the cluster. `has_files` is whether the user named any file, including `-`.
+    pub(super) fn choose_source(&mut self, has_files: bool) -> Result<(), clap::Error> {
+        if !has_files {
+            self.from_cluster |= self.follow || io::stdin().is_terminal();
+        } else if self.from_cluster {
             return conflict("--from-cluster cannot be used with files");
-        } else if follow {
+        } else if self.follow {
             return conflict(
                 "--follow reads the cluster; name a file without this flag, or pipe it from `tail -F`",
             );
         }
-        if follow && (flags.timeline || flags.outages || flags.until.is_some()) {
+        Ok(())
+    }
+
+    /// Rejects flags that contradict each other. clap's conflict rules would also apply when SCM_TIMELINE=false is set.
+    pub(super) fn check_conflicts(&self) -> Result<(), clap::Error> {
+        if self.follow && (self.timeline || self.outages || self.until.is_some()) {
             return conflict(
                 "--follow never ends, so it cannot be used with --timeline, --outages or --until",
             );
         }
         let now = Timestamp::now();
-        if flags.since.zip(flags.until).is_some_and(|(since, until)| since.at(now) > until.at(now)) {
+        if self.since.zip(self.until).is_some_and(|(since, until)| since.at(now) > until.at(now)) {
             return conflict("--since is later than --until, so no line can match");
         }
-        // The conflicts are checked here, because clap's conflict rules would also apply when SCM_TIMELINE=false is set.
-        let (view, formats) = match (flags.timeline, flags.outages) {
-            (false, false) => return Ok(flags),
+        let (view, formats) = match (self.timeline, self.outages) {
+            (false, false) => return Ok(()),
             (true, true) => {
                 return conflict("--timeline draws one Service, so it cannot be used with --outages");
             }
             (true, false) => ("--timeline", &["text", "wide"][..]),
             (false, true) => ("--outages", &["text", "wide", "json", "yaml"][..]),
         };
-        if let Some(flag) =
-            ["selector", "controller", "level", "id"].into_iter().find(|id| given(id).is_some())
-        {
+        let filters = [
+            ("selector", self.selector.is_some()),
+            ("controller", self.controller.is_some()),
+            ("level", self.level.is_some()),
+            ("id", self.id.is_some()),
+        ];
+        if let Some((flag, _)) = filters.into_iter().find(|(_, is_given)| *is_given) {
             return conflict(&format!(
                 "{view} needs all lines of a Service, so it cannot be used with --{flag}"
             ));
         }
-        if let Some(format) = given("output").filter(|format| !formats.contains(format)) {
-            return conflict(&format!(
-                "{view} cannot be used with -o {format}; use {}",
-                formats.join(" or ")
-            ));
+        if let Some(format) =
+            self.output.to_possible_value().filter(|format| !formats.contains(&format.get_name()))
+        {
+            let (format, formats) = (format.get_name(), formats.join(" or "));
+            return conflict(&format!("{view} cannot be used with -o {format}; use {formats}"));
         }
-        if flags.timeline && given("object").is_none() {
+        if self.timeline && self.object.is_none() {
             return conflict(
                 "--timeline needs a Service, as in --object shop/web; --outages lists those that were down",
             );
         }
-        Ok(flags)
+        Ok(())
     }
 }
 
@@ -188,7 +166,7 @@ impl FromStr for Moment {
 
 /// The severity of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum LineLevel {
+pub(crate) enum LineLevel {
     /// Errors only.
     Error,
     /// Also warnings.
@@ -203,13 +181,28 @@ pub enum LineLevel {
 
 /// The output format of `logs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum LinesFormat {
+pub(crate) enum LinesFormat {
     /// The decision, its cause and the pods.
     Text,
     /// One JSON object per line.
     Json,
     /// `key=value` pairs.
     Logfmt,
+    /// Text with every field, such as timings and IDs.
+    Wide,
+    /// The same as json, in YAML.
+    Yaml,
+}
+
+impl LinesFormat {
+    /// The text before each JSON object, if the format prints JSON. A JSON object is also a YAML document.
+    pub(crate) const fn json_prefix(self) -> Option<&'static str> {
+        match self {
+            Self::Json => Some(""),
+            Self::Yaml => Some("--- "),
+            Self::Text | Self::Logfmt | Self::Wide => None,
+        }
+    }
 }
 
 /// Validates a label selector, and returns its text unchanged.

@@ -1,71 +1,62 @@
 //! The command-line definition and its one-line usage errors. Flag values are validated here, before any command runs.
 
-mod added;
 mod announce;
 mod check;
-mod complaint;
-mod controllers;
+mod cluster;
+pub(crate) mod controllers;
 mod examples;
 mod explain;
+mod features;
 pub(crate) mod help;
+mod install_crds;
 mod lab;
 mod logs;
-mod optional;
 mod output;
-mod place;
 mod probe;
-mod program;
 pub(crate) mod proxy;
 mod ranges;
 mod reference;
 mod run;
+mod service_ranges;
 mod shell;
 mod simulate;
-mod survey;
 mod upstream;
+mod usage;
 mod verify;
 mod webhook;
 
-pub(crate) use added::{AddedFlags, ExplainFlags, SimulateFlags};
 pub(crate) use announce::AnnounceArgs;
 pub(crate) use check::{CheckArgs, CheckFormat};
-pub use complaint::one_line;
-pub(crate) use complaint::usage_error;
-pub use controllers::{Controller, ControllerSelection, ControllersArg, SelectionError};
-pub use duration::{DurationError, GoDuration};
-pub(crate) use explain::without_group;
-pub use explain::{ColorMode, ExplainArgs, ExplainFormat, SubjectError};
-pub use lab::{AllocationMode, LabArgs, LabError, LabSettings};
-pub use logs::{LineLevel, LinesFormat, LogsArgs};
-pub(crate) use logs::{LogsFlags, Moment};
-pub(crate) use optional::{LoadBalancerFlags, OptionalFlags};
-pub(crate) use place::ConnectionFlags;
-pub use place::PlaceArgs;
+pub(crate) use cluster::{ClusterArgs, ConnectionArgs};
+pub(crate) use controllers::{ControllerSelection, ControllersArg};
+pub(crate) use explain::{ExplainArgs, SubjectError, without_group};
+pub(crate) use features::{EndpointArgs, FeatureArgs, LoadBalancerArgs};
+pub(crate) use install_crds::InstallCrdsArgs;
+pub(crate) use lab::{AllocationMode, LabArgs, LabError};
+pub(crate) use logs::{LineLevel, LinesFormat, LogsArgs};
+pub(crate) use output::{ColorMode, OutputFormat};
 pub(crate) use probe::ProbeArgs;
-pub(crate) use program::{Action, InstallCrdsArgs, Program};
-pub(crate) use proxy::ProxyFlag;
-pub use proxy::{DetectLocalMode, InsteadArgs, ProxyArgs, RuleArgs, RuleFormat, RunningArgs};
-pub use ranges::{RangeError, ServiceRanges};
+pub use proxy::ProxyArgs;
+pub(crate) use proxy::{DetectLocalMode, ProxyFlag, RuleFormat};
+pub(crate) use ranges::RangesArgs;
 pub use reference::reference;
-pub(crate) use run::DEFAULT_SECURE_PORT;
-pub use run::{
-    DiffArgs, LeaseArgs, LeaseError, LedgerArgs, RateArgs, RepairMode, RunArgs, ServingArgs, SyncArgs,
+pub use run::RunArgs;
+pub(crate) use run::{
+    DEFAULT_SECURE_PORT, DiffArgs, LeaseArgs, LeaseError, RepairMode, ServingArgs, SyncArgs,
 };
-use service_api::duration;
-pub use service_telemetry::args::{LogFormat, LoggingArgs, OpenPath, OpenPathError};
-pub use shell::{CompletionArgs, ManArgs};
-pub use simulate::SimulateArgs;
-pub use survey::{OutputFormat, RangesArgs};
-pub(crate) use upstream::UpstreamFlags;
+pub(crate) use service_api::duration::GoDuration;
+pub(crate) use service_telemetry::args::{LogFormat, LoggingArgs};
+pub(crate) use shell::{CompletionArgs, ManArgs};
+pub(crate) use simulate::SimulateArgs;
+pub(crate) use usage::usage_error;
 pub(crate) use verify::{VerifyArgs, VerifyFormat};
-pub(crate) use webhook::WebhookFlags;
-pub use webhook::{ServiceName, ServiceNameError, WebhookArgs};
+pub use webhook::WebhookArgs;
 
-use clap::{Parser, Subcommand};
+use clap::{ArgMatches, FromArgMatches as _, Parser, Subcommand, parser::ValueSource};
 use service_api::labels::Selector;
 
 /// A Kubernetes Service control plane: address allocation, EndpointSlices, a node proxy, a layer 2 load balancer, and commands that explain them.
-#[derive(Debug, Clone, PartialEq, Parser)]
+#[derive(Debug, Parser)]
 #[command(name = "service-controller-manager", version, max_term_width = 100)]
 pub struct Cli {
     /// What to do.
@@ -74,8 +65,20 @@ pub struct Cli {
 }
 
 /// What the binary can do.
-#[derive(Debug, Clone, PartialEq, Subcommand)]
+#[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Find problems with Services in manifests, a dump or a cluster. Exits with 0 if there are none, 1 if there are, and 2 if
+    /// it could not check.
+    #[command(after_help = examples::CHECK)]
+    Check(CheckArgs),
+    /// Connect to a Service from short-lived pods and from this machine, and find the cause of each failure. Exit statuses are the same as
+    /// for `check`.
+    #[command(after_help = examples::PROBE)]
+    Probe(ProbeArgs),
+    /// Test a cluster's IP and node port allocation and its EndpointSlices in a scratch namespace. Exits with 0 if no step failed, 1 if one
+    /// did, and 2 if it could not run.
+    #[command(after_help = examples::VERIFY)]
+    Verify(VerifyArgs),
     /// Run an embedded API server and the controllers, with no cluster, etcd or containers.
     #[command(after_help = examples::LAB)]
     Lab(LabArgs),
@@ -110,23 +113,28 @@ pub enum Command {
     /// Write the manual pages, one for each command.
     #[command(after_help = examples::MAN)]
     Man(ManArgs),
+    /// Answer ARP and NDP on this node for the addresses of LoadBalancer Services.
+    #[command(after_help = examples::ANNOUNCE)]
+    Announce(AnnounceArgs),
+    /// Create or update the CustomResourceDefinitions, and wait until they are established.
+    #[command(after_help = examples::INSTALL_CRDS)]
+    InstallCrds(InstallCrdsArgs),
 }
 
 impl Command {
-    /// The logging flags, if the command has any.
-    #[must_use]
-    pub const fn logging(&self) -> Option<&LoggingArgs> {
-        match self {
-            Self::Lab(args) => Some(&args.logging),
-            Self::Run(args) => Some(&args.logging),
-            Self::Diff(args) => Some(&args.logging),
-            Self::Explain(args) => Some(&args.logging),
-            Self::Simulate(args) => Some(&args.logging),
-            Self::Proxy(args) => Some(&args.logging),
-            Self::Ranges(args) => Some(&args.logging),
-            Self::Webhook(args) => Some(&args.logging),
-            Self::Completion(_) | Self::Man(_) | Self::Logs(_) => None,
+    /// Reads the command, and applies the defaults and rules that clap cannot express.
+    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let source = |id| matches.subcommand().and_then(|(_, matches)| matches.value_source(id));
+        let is_default = |id| source(id) == Some(ValueSource::DefaultValue);
+        let mut command = Self::from_arg_matches(matches)?;
+        match &mut command {
+            Self::Logs(args) => {
+                args.choose_source(!is_default("files")).and_then(|()| args.check_conflicts())?
+            }
+            Self::Webhook(args) if is_default("webhook_service") => args.use_pod_namespace(),
+            _ => {}
         }
+        Ok(command)
     }
 }
 
@@ -152,7 +160,7 @@ pub(crate) mod tests {
 
     #[test]
     fn the_definition_is_consistent() {
-        Program::command().debug_assert();
+        Cli::command().debug_assert();
     }
 
     /// Extracts this program's command lines from a help text, without pipes and redirections.
@@ -164,14 +172,14 @@ pub(crate) mod tests {
 
     #[test]
     fn every_command_has_valid_examples() {
-        for command in Program::command().get_subcommands() {
+        for command in Cli::command().get_subcommands() {
             let help =
                 command.get_after_help().unwrap_or_else(|| panic!("{}", command.get_name())).to_string();
             let lines = command_lines(&help);
             assert!(!lines.is_empty(), "{}", command.get_name());
             for line in lines {
                 assert_eq!(line[1], command.get_name());
-                parse::<Program>(line.clone()).unwrap_or_else(|error| panic!("{line:?}: {error}"));
+                parse::<Cli>(line.clone()).unwrap_or_else(|error| panic!("{line:?}: {error}"));
             }
         }
     }
@@ -182,14 +190,15 @@ pub(crate) mod tests {
     #[case("--v=4")]
     fn logging_flags_use_the_syntax_of_kube_controller_manager(#[case] level: &str) {
         let line = ["service-controller-manager", "run", level, "--logging-format=json"];
-        let cli = parse::<Cli>(line).unwrap();
-        let logging = cli.command.logging().unwrap();
+        let Command::Run(RunArgs { logging, .. }) = parse::<Cli>(line).unwrap().command else {
+            panic!("expected the command `run`")
+        };
         assert_eq!((logging.verbosity, logging.log_format), (4, LogFormat::Json));
     }
 
     #[test]
     fn every_flag_is_an_environment_variable_too() {
-        for command in Program::command().get_subcommands() {
+        for command in Cli::command().get_subcommands() {
             let is_built_in = |flag: &&clap::Arg| ["help", "version"].contains(&flag.get_id().as_str());
             for flag in command
                 .get_opts()

@@ -5,13 +5,14 @@ use std::time::Duration;
 use clap::Args;
 use service_api::names::{dns_label, dns_subdomain};
 
-use super::{ColorMode, ExplainFormat, GoDuration, LoggingArgs, PlaceArgs, check::FailOn};
+use super::{ClusterArgs, ColorMode, GoDuration, LoggingArgs, OutputFormat, check::FailOn};
 
 /// The BusyBox image that Kubernetes' own tests use, pinned by the digest of its multi-architecture index.
 pub(super) const IMAGE: &str = "registry.k8s.io/e2e-test-images/busybox:1.36.1-1@sha256:a9155b13325b2abef48e71de77bb8ac015412a566829f621d06bfae5c699b1b9";
 
+/// Flags of `probe`.
 #[derive(Debug, Args)]
-pub(crate) struct ProbeArgs {
+pub struct ProbeArgs {
     /// The Service: `web`, `demo/web` or `svc/web`.
     #[arg(value_name = "SERVICE", value_parser = parse_service)]
     pub(crate) service: (Option<String>, String),
@@ -47,10 +48,10 @@ pub(crate) struct ProbeArgs {
     #[arg(long, env = "SCM_FAIL_ON", value_name = "SEVERITY", default_value = "problem", ignore_case = true)]
     pub(crate) fail_on: FailOn,
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) cluster: ClusterArgs,
     /// Output format.
     #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
-    pub(crate) output: ExplainFormat,
+    pub(crate) output: OutputFormat,
     /// When to use color.
     #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
     pub(crate) color: ColorMode,

@@ -1,134 +1,60 @@
-//! Parses the Service CIDRs on the command line. Node port ranges are parsed by the allocators' own type.
+//! The flags of `ranges`, which reports on a cluster's IP address and node port ranges.
 
-use std::{fmt, str::FromStr};
+use std::{num::NonZeroUsize, path::PathBuf};
 
+use clap::{Args, builder::PossibleValue};
 use ipnet::IpNet;
+use service_allocators::NodePortRange;
 
-/// The minimum prefix length of an IPv6 range. It is the same as in kube-apiserver, because an allocator counts with 64 bits.
-const SHORTEST_IPV6_PREFIX: u8 = 64;
+use super::{ClusterArgs, LoggingArgs, OutputFormat};
 
-/// The length of the prefix `::ffff:0:0/96`, which contains the IPv4-mapped addresses.
-const MAPPED_PREFIX: u8 = 96;
+const FORMATS: [(&str, &str); 3] =
+    [("text", "Human-readable text"), ("json", "One JSON object"), ("yaml", "The same as json, in YAML")];
 
-/// Why a Service IP range is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RangeError {
-    /// The text is not a valid CIDR.
-    #[error("{0:?} is not a valid CIDR such as 10.96.0.0/12")]
-    NoCidr(String),
-    /// The CIDR has host bits set.
-    #[error("{0} has host bits set: did you mean {1}?")]
-    HostBits(IpNet, IpNet),
-    /// The range consists of IPv4-mapped IPv6 addresses, to which no client would send packets.
-    #[error("{0} is an IPv4-mapped IPv6 range: write the range in IPv4, without ::ffff:")]
-    Mapped(IpNet),
-    /// The IPv6 range is too large.
-    #[error("{0} is too large: an IPv6 range must be /{SHORTEST_IPV6_PREFIX} or longer")]
-    TooLarge(IpNet),
-    /// The range has no usable address.
-    #[error("{0} is too small: it has no usable addresses")]
-    TooSmall(IpNet),
-    /// There are more than two ranges.
-    #[error("{0} ranges were given; expected one, or one per IP family")]
-    Count(usize),
-    /// Both ranges have the same IP family.
-    #[error("{0} and {1} have the same IP family; dual stack needs one range per family")]
-    SameFamily(IpNet, IpNet),
-}
-
-/// The ranges of the default ServiceCIDR: a single range, or one for each IP family with the primary family first.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceRanges(Vec<IpNet>);
-
-impl ServiceRanges {
-    /// The ranges, primary first.
-    pub fn as_slice(&self) -> &[IpNet] {
-        &self.0
-    }
-}
-
-impl FromStr for ServiceRanges {
-    type Err = RangeError;
-
-    fn from_str(text: &str) -> Result<Self, RangeError> {
-        let ranges = text.split(',').map(|part| cidr(part.trim())).collect::<Result<Vec<_>, _>>()?;
-        match ranges.as_slice() {
-            [first, second] if first.addr().is_ipv4() == second.addr().is_ipv4() => {
-                Err(RangeError::SameFamily(*first, *second))
-            }
-            [_] | [_, _] => Ok(Self(ranges)),
-            _ => Err(RangeError::Count(ranges.len())),
-        }
-    }
-}
-
-impl fmt::Display for ServiceRanges {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts: Vec<String> = self.0.iter().map(IpNet::to_string).collect();
-        f.write_str(&parts.join(","))
-    }
-}
-
-fn cidr(text: &str) -> Result<IpNet, RangeError> {
-    let range: IpNet = text.parse().map_err(|_| RangeError::NoCidr(text.to_owned()))?;
-    if range.addr() != range.network() {
-        return Err(RangeError::HostBits(range, range.trunc()));
-    }
-    if let IpNet::V6(v6) = &range
-        && v6.addr().to_ipv4_mapped().is_some()
-        && v6.prefix_len() >= MAPPED_PREFIX
-    {
-        return Err(RangeError::Mapped(range));
-    }
-    if range.addr().is_ipv6() && range.prefix_len() < SHORTEST_IPV6_PREFIX {
-        return Err(RangeError::TooLarge(range));
-    }
-    // At least one address must remain after excluding the network address and, in IPv4, the broadcast address.
-    let first_unusable_prefix_len = if range.addr().is_ipv4() { 31 } else { 128 };
-    if range.prefix_len() >= first_unusable_prefix_len {
-        return Err(RangeError::TooSmall(range));
-    }
-    Ok(range)
-}
-
-#[cfg(test)]
-mod tests {
-    use rstest::rstest;
-
-    use super::*;
-
-    #[rstest]
-    #[case("10.96.0.0/12")]
-    #[case("10.96.0.0/30")]
-    #[case("fd00:10:96::/112")]
-    #[case("fd00:10:96::/64")]
-    #[case("fd00::/127")]
-    #[case("10.96.0.0/12,fd00:10:96::/112")]
-    #[case("fd00:10:96::/112,10.96.0.0/12")]
-    fn valid_ranges_round_trip(#[case] text: &str) {
-        assert_eq!(text.parse::<ServiceRanges>().unwrap().to_string(), text);
-    }
-
-    #[rstest]
-    #[case("10.96.0.0/33", "\"10.96.0.0/33\" is not a valid CIDR such as 10.96.0.0/12")]
-    #[case("10.96.0.0", "\"10.96.0.0\" is not a valid CIDR such as 10.96.0.0/12")]
-    #[case("", "\"\" is not a valid CIDR such as 10.96.0.0/12")]
-    #[case("10.96.0.0/12,", "\"\" is not a valid CIDR such as 10.96.0.0/12")]
-    #[case("10.97.0.0/12", "10.97.0.0/12 has host bits set: did you mean 10.96.0.0/12?")]
-    #[case("fd00::/48", "fd00::/48 is too large: an IPv6 range must be /64 or longer")]
-    #[case(
-        "::ffff:10.0.0.0/120",
-        "::ffff:10.0.0.0/120 is an IPv4-mapped IPv6 range: write the range in IPv4, without ::ffff:"
+/// Flags of `ranges`.
+#[derive(Debug, Args)]
+pub struct RangesArgs {
+    /// The connection to the API server.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// List only Services in this namespace; also used for manifests that set no namespace. Usage figures still cover all namespaces.
+    #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
+    pub(crate) namespace: Option<String>,
+    /// Read files, directories or archives instead of a cluster; `-` is standard input.
+    #[arg(
+        short = 'f',
+        long,
+        visible_alias = "filename",
+        env = "SCM_DUMP",
+        value_name = "FILE[,FILE]",
+        value_delimiter = ','
     )]
-    #[case("10.96.0.0/31", "10.96.0.0/31 is too small: it has no usable addresses")]
-    #[case("10.96.0.1/32", "10.96.0.1/32 is too small: it has no usable addresses")]
-    #[case("fd00::1/128", "fd00::1/128 is too small: it has no usable addresses")]
-    #[case(
-        "10.0.0.0/16,10.1.0.0/16",
-        "10.0.0.0/16 and 10.1.0.0/16 have the same IP family; dual stack needs one range per family"
+    pub(crate) dump: Vec<PathBuf>,
+    /// Show the effect of this cluster IP range: the Services to recreate, and overlaps with other networks.
+    #[arg(long, env = "SCM_IF_CIDR", value_name = "CIDR[,CIDR]", value_delimiter = ',')]
+    pub(crate) if_cidr: Vec<IpNet>,
+    /// Show the effect of this node port range.
+    #[arg(long, env = "SCM_IF_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
+    pub(crate) if_node_port_range: Option<NodePortRange>,
+    /// The API server's node port range.
+    #[arg(
+        long,
+        env = "SCM_SERVICE_NODE_PORT_RANGE",
+        value_name = "FIRST-LAST",
+        default_value = "30000-32767"
     )]
-    #[case("10.0.0.0/16,fd00::/64,fd01::/64", "3 ranges were given; expected one, or one per IP family")]
-    fn invalid_ranges_are_rejected_with_a_reason(#[case] text: &str, #[case] message: &str) {
-        assert_eq!(text.parse::<ServiceRanges>().unwrap_err().to_string(), message);
-    }
+    pub(crate) service_node_port_range: NodePortRange,
+    /// The nodes' ephemeral port range, which is checked for overlaps.
+    #[arg(long, env = "SCM_EPHEMERAL_PORTS", value_name = "FIRST-LAST", default_value = "32768-60999")]
+    pub(crate) ephemeral_ports: NodePortRange,
+    /// Maximum number of entries in each list.
+    #[arg(long, env = "SCM_SHOW", value_name = "N", default_value = "5")]
+    pub(crate) show: NonZeroUsize,
+    /// Logging.
+    #[command(flatten)]
+    pub(crate) logging: LoggingArgs,
+    /// Output format.
+    #[arg(long, short, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text", help_heading = None,
+        value_parser = OutputFormat::described_as(FORMATS.map(|(name, help)| PossibleValue::new(name).help(help))))]
+    pub(crate) output: OutputFormat,
 }

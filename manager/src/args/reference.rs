@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory as _};
 
-use super::Program;
+use super::Cli;
 
 const HEAD: &str = "\
 # Command line
@@ -17,7 +17,7 @@ Every flag has an environment variable. If both are set, the flag takes preceden
 /// Returns the command-line reference in Markdown.
 pub fn reference() -> String {
     let mut page = HEAD.to_owned();
-    let mut root = Program::command();
+    let mut root = Cli::command();
     root.build();
     for command in root.get_subcommands().filter(|command| command.get_name() != "help") {
         write_section(&mut page, command);

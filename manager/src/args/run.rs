@@ -4,11 +4,15 @@ use std::{net::IpAddr, num::NonZeroU16, path::PathBuf};
 
 use clap::{ArgAction, Args, ValueEnum};
 use service_allocators::NodePortRange;
+use service_telemetry::args::OpenPath;
 
-use super::{ControllersArg, GoDuration, LoggingArgs, OpenPath, PlaceArgs};
+use super::upstream::UpstreamArgs;
+use super::{
+    ClusterArgs, ConnectionArgs, ControllersArg, FeatureArgs, GoDuration, LoggingArgs, OutputFormat,
+};
 
 /// Flags of `run`.
-#[derive(Debug, Clone, PartialEq, Args)]
+#[derive(Debug, Args)]
 pub struct RunArgs {
     /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then to the pod's service account.
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
@@ -51,26 +55,32 @@ pub struct RunArgs {
     /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    #[command(flatten)]
+    pub(crate) upstream: UpstreamArgs,
+    #[command(flatten)]
+    pub(crate) features: FeatureArgs,
 }
 
 /// Flags of `diff`.
-#[derive(Debug, Clone, PartialEq, Args)]
+#[derive(Debug, Args)]
 pub struct DiffArgs {
     /// The connection to the API server.
     #[command(flatten)]
-    pub place: PlaceArgs,
+    pub(crate) cluster: ClusterArgs,
     /// Report only differences in this namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
-    pub namespace: Option<String>,
+    pub(crate) namespace: Option<String>,
     /// The controllers to compare.
     #[command(flatten)]
-    pub controllers: ControllersArg,
+    pub(crate) controllers: ControllersArg,
     /// Concurrency and batching.
     #[command(flatten)]
-    pub sync: SyncArgs,
+    pub(crate) sync: SyncArgs,
     /// How long a difference must last before it is reported.
     #[arg(long, env = "SCM_SHADOW_GRACE", value_name = "DURATION", default_value = "5s")]
-    pub shadow_grace: GoDuration,
+    pub(crate) shadow_grace: GoDuration,
     /// The API server's node port range. If a NodePortRange named `kubernetes` exists, it overrides this flag.
     #[arg(
         long,
@@ -78,10 +88,16 @@ pub struct DiffArgs {
         value_name = "FIRST-LAST",
         default_value = "30000-32767"
     )]
-    pub service_node_port_range: NodePortRange,
+    pub(crate) service_node_port_range: NodePortRange,
     /// Logging.
     #[command(flatten)]
-    pub logging: LoggingArgs,
+    pub(crate) logging: LoggingArgs,
+    /// Output format.
+    #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text", help_heading = None,
+        value_parser = OutputFormat::described_as(["text", "json", "yaml"]))]
+    pub(crate) output: OutputFormat,
+    #[command(flatten)]
+    pub(crate) features: FeatureArgs,
 }
 
 /// The secure port of kube-controller-manager, which is our default too.
@@ -121,13 +137,13 @@ pub struct ServingArgs {
 pub struct SyncArgs {
     /// Number of Services whose EndpointSlices are synced concurrently.
     #[arg(long, env = "SCM_CONCURRENT_SERVICE_ENDPOINT_SYNCS", value_name = "N", default_value = "8")]
-    pub concurrent_service_endpoint_syncs: NonZeroU16,
+    pub(crate) concurrent_service_endpoint_syncs: NonZeroU16,
     /// Number of Services whose Endpoints are synced concurrently.
     #[arg(long, env = "SCM_CONCURRENT_ENDPOINT_SYNCS", value_name = "N", default_value = "8")]
-    pub concurrent_endpoint_syncs: NonZeroU16,
+    pub(crate) concurrent_endpoint_syncs: NonZeroU16,
     /// Maximum number of endpoints in an EndpointSlice, up to 1000.
     #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value = "100", value_parser = up_to_a_thousand)]
-    pub max_endpoints_per_slice: NonZeroU16,
+    pub(crate) max_endpoints_per_slice: NonZeroU16,
     /// How long to batch pod changes before writing EndpointSlices.
     #[arg(
         long,
@@ -135,10 +151,10 @@ pub struct SyncArgs {
         value_name = "DURATION",
         default_value = "0s"
     )]
-    pub endpointslice_updates_batch_period: GoDuration,
+    pub(crate) endpointslice_updates_batch_period: GoDuration,
     /// How long to batch pod changes before writing Endpoints.
     #[arg(long, env = "SCM_ENDPOINT_UPDATES_BATCH_PERIOD", value_name = "DURATION", default_value = "0s")]
-    pub endpoint_updates_batch_period: GoDuration,
+    pub(crate) endpoint_updates_batch_period: GoDuration,
     /// Number of Endpoints objects that are mirrored concurrently.
     #[arg(
         long,
@@ -146,10 +162,10 @@ pub struct SyncArgs {
         value_name = "N",
         default_value = "5"
     )]
-    pub mirroring_concurrent_service_endpoint_syncs: NonZeroU16,
+    pub(crate) mirroring_concurrent_service_endpoint_syncs: NonZeroU16,
     /// Maximum number of endpoints mirrored per subset, up to 1000.
     #[arg(long, env = "SCM_MIRRORING_MAX_ENDPOINTS_PER_SUBSET", value_name = "N", default_value = "1000", value_parser = up_to_a_thousand)]
-    pub mirroring_max_endpoints_per_subset: NonZeroU16,
+    pub(crate) mirroring_max_endpoints_per_subset: NonZeroU16,
     /// How long to batch changes to mirrored EndpointSlices before correcting them.
     #[arg(
         long,
@@ -157,7 +173,7 @@ pub struct SyncArgs {
         value_name = "DURATION",
         default_value = "0s"
     )]
-    pub mirroring_endpointslice_updates_batch_period: GoDuration,
+    pub(crate) mirroring_endpointslice_updates_batch_period: GoDuration,
 }
 
 fn up_to_a_thousand(text: &str) -> Result<NonZeroU16, String> {
@@ -173,11 +189,11 @@ fn up_to_a_thousand(text: &str) -> Result<NonZeroU16, String> {
 pub struct LedgerArgs {
     /// What to do when an audit finds an inconsistency.
     #[arg(long, env = "SCM_REPAIR", value_name = "HOW", default_value = "safe")]
-    pub repair: RepairMode,
+    pub(crate) repair: RepairMode,
     /// Add a finalizer to IPAddresses that are in use, so that deleting one does not free its address (needs --repair=safe). Before
     /// uninstalling, run once without this flag to remove the finalizers.
     #[arg(long, env = "SCM_PROTECT_ADDRESSES")]
-    pub protect_addresses: bool,
+    pub(crate) protect_addresses: bool,
     /// The API server's node port range. If a NodePortRange named `kubernetes` exists, it overrides this flag.
     #[arg(
         long,
@@ -185,12 +201,12 @@ pub struct LedgerArgs {
         value_name = "FIRST-LAST",
         default_value = "30000-32767"
     )]
-    pub service_node_port_range: NodePortRange,
+    pub(crate) service_node_port_range: NodePortRange,
 }
 
 /// The action that an audit takes on an inconsistency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum RepairMode {
+pub(crate) enum RepairMode {
     /// Only update metrics.
     Off,
     /// Also emit Events.
@@ -205,10 +221,10 @@ pub enum RepairMode {
 pub struct RateArgs {
     /// Sustained requests per second to the API server; 0 or less leaves throttling to API Priority and Fairness.
     #[arg(long, env = "SCM_KUBE_API_QPS", value_name = "N", default_value = "1000", value_parser = rate, allow_negative_numbers = true)]
-    pub kube_api_qps: f64,
+    pub(crate) kube_api_qps: f64,
     /// Requests allowed in a burst above --kube-api-qps.
     #[arg(long, env = "SCM_KUBE_API_BURST", value_name = "N", default_value_t = 2000)]
-    pub kube_api_burst: u32,
+    pub(crate) kube_api_burst: u32,
 }
 
 fn host_name(text: &str) -> Result<String, String> {
@@ -269,7 +285,7 @@ fn own_namespace() -> String {
 
 /// Why the leader election durations are inconsistent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum LeaseError {
+pub(crate) enum LeaseError {
     /// The old leader could still be writing after another replica has taken over.
     #[error("--leader-elect-lease-duration must be longer than --leader-elect-renew-deadline")]
     Deadline,
@@ -280,7 +296,7 @@ pub enum LeaseError {
 
 impl LeaseArgs {
     /// Validates the durations against each other, as client-go does.
-    pub fn check(&self) -> Result<(), LeaseError> {
+    pub(crate) fn check(&self) -> Result<(), LeaseError> {
         if self.leader_elect_lease_duration <= self.leader_elect_renew_deadline {
             return Err(LeaseError::Deadline);
         }

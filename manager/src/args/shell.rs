@@ -10,7 +10,7 @@ use clap_complete::aot::Shell;
 pub struct CompletionArgs {
     /// The shell to generate completions for.
     #[arg(value_name = "SHELL")]
-    pub shell: Shell,
+    pub(crate) shell: Shell,
 }
 
 /// Flags of `man`.
@@ -18,5 +18,5 @@ pub struct CompletionArgs {
 pub struct ManArgs {
     /// Output directory, created if it is missing.
     #[arg(long, env = "SCM_DIR", value_name = "DIR", default_value = ".")]
-    pub dir: PathBuf,
+    pub(crate) dir: PathBuf,
 }

@@ -4,8 +4,9 @@
 use std::{ffi::OsString, str::FromStr};
 
 use clap::{Arg, ArgAction, Args, Command, error::ErrorKind};
+use service_controllers_runtime::controller::Controller;
 
-use super::{Controller, ControllerSelection};
+use super::{ControllerSelection, controllers::ENDPOINT_CONTROLLERS};
 
 /// The secure port that the corrected command and all examples use. The default port is not suggested, because kube-controller-manager has
 /// the same default and exits if that port is taken.
@@ -29,9 +30,9 @@ const INAPPLICABLE: &str = "
     terminated-pod-gc-threshold tls-curve-preferences tls-sni-cert-key unhealthy-zone-threshold
     use-service-account-credentials";
 
-// The flags that `run` accepts for compatibility. This is not a doc comment, because clap would use it as the command's description.
+/// The flags that `run` accepts for compatibility with kube-controller-manager.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct UpstreamFlags {
+pub(crate) struct UpstreamArgs {
     /// Address of the API server. It overrides the one in the kubeconfig.
     #[arg(long, env = "SCM_MASTER", value_name = "URL")]
     pub(crate) master: Option<String>,
@@ -54,7 +55,7 @@ pub(crate) struct UpstreamFlags {
     _lock: String,
 }
 
-impl UpstreamFlags {
+impl UpstreamArgs {
     /// Whether the secure port may use this cipher suite of TLS 1.2.
     pub(crate) fn allows_in_tls12(&self, suite: &str) -> bool {
         // Go also names the ChaCha20 suites without their hash.
@@ -131,7 +132,7 @@ fn separate_from_upstream(flags: &mut Vec<String>) -> Vec<String> {
     let removed = flags.extract_if(.., |flag| FLAGS_NOT_TO_COPY.contains(&flag_name(flag)));
     let removed = removed.map(|flag| format!("'{}'", flag_name(&flag))).collect();
     let port = if given_port == Some(SUGGESTED_PORT) { SUGGESTED_PORT + 1 } else { SUGGESTED_PORT };
-    flags.push(format!("--controllers={}", Controller::ENDPOINTS.map(Controller::name).join(",")));
+    flags.push(format!("--controllers={}", ENDPOINT_CONTROLLERS.map(Controller::name).join(",")));
     flags.push(format!("--secure-port={port}"));
     removed
 }
@@ -201,7 +202,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::args::Program;
+    use crate::args::Cli;
     use crate::args::tests::{parse, without_variables};
 
     const ENDPOINTS: &str =
@@ -210,9 +211,9 @@ mod tests {
     /// Returns the flags of the suggested command. Asserts that the command is valid, and that the message mentions every given flag.
     fn suggestion(given: &str) -> String {
         let arguments: Vec<OsString> = format!("scm run {given}").split(' ').map(Into::into).collect();
-        let message = correction(&without_variables(Program::command()), &arguments).unwrap();
+        let message = correction(&without_variables(Cli::command()), &arguments).unwrap();
         let (_, command) = message.split_once("; use: ").unwrap();
-        parse::<Program>(command.replace('\'', "").split(' ')).unwrap();
+        parse::<Cli>(command.replace('\'', "").split(' ')).unwrap();
         for flag in given.split(' ').filter(|word| word.starts_with("--")) {
             assert!(message.contains(flag_name(flag)), "{flag} is dropped silently: {message}");
         }
@@ -269,7 +270,7 @@ mod tests {
     #[test]
     fn the_tls_flags_restrict_the_cipher_suites() {
         let chacha = "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256";
-        let mut flags = UpstreamFlags::default();
+        let mut flags = UpstreamArgs::default();
         assert!(flags.allows_in_tls12(chacha));
         flags.tls_cipher_suites.push("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305".to_owned());
         assert!(

@@ -6,10 +6,11 @@ use clap::{Args, ValueEnum, value_parser};
 use service_api::names;
 
 use super::probe::{IMAGE, timeout};
-use super::{ColorMode, LoggingArgs, PlaceArgs};
+use super::{ClusterArgs, ColorMode, LoggingArgs};
 
+/// Flags of `verify`.
 #[derive(Debug, Args)]
-pub(crate) struct VerifyArgs {
+pub struct VerifyArgs {
     /// Run only these steps.
     #[arg(long, env = "SCM_STEPS", value_name = "NAME[,NAME]", value_delimiter = ',')]
     pub(crate) steps: Vec<String>,
@@ -41,7 +42,7 @@ pub(crate) struct VerifyArgs {
     #[arg(long, env = "SCM_CLEANUP", conflicts_with_all = ["steps", "skip", "pools", "service_cidrs", "slice_split"])]
     pub(crate) cleanup: bool,
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) cluster: ClusterArgs,
     /// Output format. With any format other than text, progress goes to standard error.
     #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
     pub(crate) output: VerifyFormat,

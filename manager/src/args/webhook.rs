@@ -2,16 +2,15 @@
 
 use std::path::PathBuf;
 
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, FromArgMatches as _};
+use clap::Args;
 use service_allocators::NodePortRange;
 use service_allocators::pools::{Share, ShareError};
-use service_controllers::webhook::server::SHUTDOWN_DELAY;
+use service_controllers_allocation::webhook::server::SHUTDOWN_DELAY;
 
-use super::{GoDuration, LoggingArgs, ServingArgs};
+use super::{ConnectionArgs, GoDuration, LoggingArgs, ServingArgs};
 
 /// Flags of `webhook`.
-#[derive(Debug, Clone, PartialEq, Args)]
+#[derive(Debug, Args)]
 pub struct WebhookArgs {
     /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then to the pod's service account.
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
@@ -58,37 +57,27 @@ pub struct WebhookArgs {
     /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    /// How long to keep serving after SIGTERM, while the pod's endpoint is removed. A second signal ends the wait.
+    #[arg(long, env = "SCM_SHUTDOWN_DELAY_DURATION", value_name = "DURATION", default_value_t = GoDuration(SHUTDOWN_DELAY))]
+    pub(crate) shutdown_delay_duration: GoDuration,
 }
 
 impl WebhookArgs {
     /// Returns this replica's share of the free addresses and ports. Replicas use different shares to avoid collisions.
-    pub fn share(&self) -> Result<Share, ShareError> {
+    pub(crate) fn share(&self) -> Result<Share, ShareError> {
         Share::new(self.replica_index, self.replicas)
     }
-}
 
-// The flags that the binary adds to `webhook`. This is not a doc comment, because clap would use it as the command's description.
-#[derive(Debug, Clone, Args)]
-#[command(next_help_heading = None::<&str>)]
-pub(crate) struct WebhookFlags {
-    /// How long to keep serving after SIGTERM, while the pod's endpoint is removed. A second signal ends the wait.
-    #[arg(long, env = "SCM_SHUTDOWN_DELAY_DURATION", value_name = "DURATION", default_value_t = GoDuration(SHUTDOWN_DELAY))]
-    pub(crate) shutdown_delay_duration: GoDuration,
-    /// Whether `--webhook-service` was left at its default.
-    #[arg(skip)]
-    pub(crate) uses_default_service: bool,
-}
-
-impl Default for WebhookFlags {
-    fn default() -> Self {
-        Self { shutdown_delay_duration: GoDuration(SHUTDOWN_DELAY), uses_default_service: false }
-    }
-}
-
-impl WebhookFlags {
-    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let uses_default_service = matches.value_source("webhook_service") == Some(ValueSource::DefaultValue);
-        Ok(Self { uses_default_service, ..Self::from_arg_matches(matches)? })
+    /// Moves the Service to the pod's namespace, unless a kubeconfig is used, which may point to another cluster.
+    pub(super) fn use_pod_namespace(&mut self) {
+        let has_kubeconfig = self.kubeconfig.is_some()
+            || self.connection.context.is_some()
+            || std::env::var_os("KUBECONFIG").is_some_and(|files| !files.is_empty());
+        if !has_kubeconfig && let Ok(pod) = kube::Config::incluster() {
+            self.webhook_service.namespace = pod.default_namespace;
+        }
     }
 }
 
@@ -122,17 +111,17 @@ impl std::str::FromStr for ServiceName {
 
 impl ServiceName {
     /// Returns the DNS name by which the API server calls the webhook.
-    pub fn for_the_api_server(&self) -> String {
+    pub(crate) fn dns_name(&self) -> String {
         format!("{}.{}.svc", self.name, self.namespace)
     }
 
     /// Returns the names for the serving certificate: the Service's DNS names in the cluster, and this machine's loopback names.
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         let Self { namespace, name } = self;
         let short = format!("{name}.{namespace}");
         vec![
             short.clone(),
-            self.for_the_api_server(),
+            self.dns_name(),
             format!("{short}.svc.cluster.local"),
             "localhost".to_owned(),
             "127.0.0.1".to_owned(),
@@ -148,8 +137,8 @@ mod tests {
     #[test]
     fn a_service_name_requires_a_namespace_and_a_name() {
         let name: ServiceName = "kube-system/service-webhook".parse().unwrap();
-        assert_eq!(name.for_the_api_server(), "service-webhook.kube-system.svc");
-        assert!(name.names().contains(&name.for_the_api_server()));
+        assert_eq!(name.dns_name(), "service-webhook.kube-system.svc");
+        assert!(name.names().contains(&name.dns_name()));
         for text in ["", "web", "a/b/c", "/web", "A/b"] {
             assert_eq!(text.parse::<ServiceName>(), Err(ServiceNameError(text.to_owned())));
         }

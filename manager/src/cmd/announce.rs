@@ -6,15 +6,18 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
 use service_announcer::{AnnouncerMetrics, Settings, Timers, TimersError};
-use service_controllers::report::metrics::Metrics;
+use service_controllers_runtime::report::metrics::Metrics;
+use service_telemetry::process_metrics::ProcessMetrics;
+use service_telemetry::{
+    admin::{self, Access, AdminState},
+    trace,
+};
 
 use super::CommandError;
 use crate::{
-    admin::{self, Access, Shown as AdminState},
     args::{AnnounceArgs, ServingArgs},
-    cluster::{self, Watched},
-    process_metrics::ProcessMetrics,
-    shutdown, trace,
+    cluster::{self, ClientHooks},
+    shutdown,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -22,34 +25,34 @@ pub(crate) enum AnnounceError {
     #[error("--heartbeat-interval and --failover-timeout: {0}")]
     Timers(#[from] TimersError),
     #[error(transparent)]
-    Start(#[from] CommandError),
-    #[error(transparent)]
     Announcer(#[from] service_announcer::Error),
 }
 
 /// Runs the announcer until a signal arrives. Returns after the announcer has handed its addresses over to other nodes.
-pub(crate) async fn run(args: AnnounceArgs, levels: &[crate::levels::Level]) -> Result<(), AnnounceError> {
-    let mut settings = Settings::new(&args.node_name);
-    settings.timers = Timers::new(args.heartbeat_interval.0, args.failover_timeout.0)?;
-    settings.class = args.load_balancer.class();
-    settings.metallb_namespace = args.load_balancer.metallb_namespace();
-    settings.ignore_exclude_label = args.ignore_exclude_lb;
-    settings.proxy_healthz = args.proxy_healthz_address;
+pub(super) async fn run(args: AnnounceArgs) -> Result<(), CommandError> {
+    let mut settings = Settings {
+        node_name: args.node_name.clone(),
+        class: args.load_balancer.class(),
+        metallb_namespace: args.load_balancer.metallb_namespace(),
+        ignore_exclude_label: args.ignore_exclude_lb,
+        proxy_healthz: args.proxy_healthz_address,
+        timers: Timers::new(args.heartbeat_interval.0, args.failover_timeout.0)
+            .map_err(AnnounceError::from)?,
+        ..Settings::default()
+    };
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
-    let Some(client) = shutdown.run_until_cancelled(connect_and_serve(args, levels, &mut settings)).await
-    else {
+    let Some(client) = shutdown.run_until_cancelled(connect_and_serve(args, &mut settings)).await else {
         return Ok(());
     };
-    Ok(service_announcer::run(client?, settings, shutdown).await?)
+    Ok(service_announcer::run(client?, settings, shutdown).await.map_err(AnnounceError::from)?)
 }
 
 /// Connects to the API server, and serves the secure port until the process exits.
 async fn connect_and_serve(
     args: AnnounceArgs,
-    levels: &[crate::levels::Level],
     settings: &mut Settings,
 ) -> Result<kube::Client, CommandError> {
-    let verbosity = trace::start_with(&args.logging, levels, false, None)?;
+    let verbosity = trace::start(&args.logging, false, None)?;
     let certificate = super::run::certificate(&args.serving)?;
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
@@ -57,9 +60,10 @@ async fn connect_and_serve(
     settings.metrics = AnnouncerMetrics::register(&mut registry);
     let requests = settings.runtime_metrics.requests().clone();
     // The client counts its requests in `requests`, and notifies `renewed` when it reloads its credentials.
-    let watched = Watched { requests, renewed: Arc::clone(&settings.renewed) };
-    let place = cluster::Place { file: args.kubeconfig, context: args.connection.context, server: None };
-    let client = cluster::connect_with(place, watched, args.connection.kube_api_content_type).await?;
+    let watched = ClientHooks { requests, renewed: Arc::clone(&settings.renewed) };
+    let place =
+        cluster::ClusterLocation { file: args.kubeconfig, context: args.connection.context, server: None };
+    let client = cluster::connect(place, watched, args.connection.kube_api_content_type).await?;
     // During an update, the old and the new process share the port. Bind it only now, so that no request waits for this process to start.
     let ServingArgs { bind_address, secure_port, authorization_always_allow_paths, .. } = args.serving;
     let admin = admin::bind_shared(bind_address, secure_port, certificate.server_config()?)?;
@@ -70,7 +74,7 @@ async fn connect_and_serve(
         let port = admin.address().port();
         listeners.push(admin::bind_shared(Ipv4Addr::LOCALHOST.into(), port, certificate.server_config()?)?);
     }
-    tracing::info!(address = %admin.address(), "{}", service_controllers::report::format::LISTENING);
+    tracing::info!(address = %admin.address(), "{}", service_controllers_runtime::report::format::LISTENING);
     listeners.push(admin);
     let metrics = Arc::new(RwLock::new(registry));
     let access = Arc::new(Access::new(client.clone(), authorization_always_allow_paths));

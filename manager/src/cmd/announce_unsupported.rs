@@ -8,6 +8,6 @@ use crate::args::AnnounceArgs;
 #[error("announce runs only on Linux")]
 pub(crate) struct AnnounceError;
 
-pub(crate) fn run(_: AnnounceArgs, _: &[crate::levels::Level]) -> Ready<Result<(), AnnounceError>> {
+pub(super) fn run(_: AnnounceArgs) -> Ready<Result<(), AnnounceError>> {
     ready(Err(AnnounceError))
 }

@@ -13,12 +13,12 @@ use kube::{
 };
 use semver::Version;
 use service_api::crds;
-use service_controllers::error::with_causes;
+use service_client::error::with_causes;
 use tokio::time::{sleep, timeout};
 
 use crate::{
     args::InstallCrdsArgs,
-    cluster::{self, ClusterError, Watched},
+    cluster::{self, ClientHooks, ClusterError},
 };
 
 /// The annotation that records which release applied a CRD.
@@ -53,7 +53,7 @@ fn describe(name: &str, error: &kube::Error) -> String {
 }
 
 pub(crate) async fn run(args: &InstallCrdsArgs) -> Result<(), InstallError> {
-    let api = Api::all(cluster::connect_as_kubectl(&args.place, Watched::default()).await?);
+    let api = Api::all(cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?);
     // The load balancer's CRD is installed separately, because each component's ServiceAccount may write only that component's CRDs.
     let definitions =
         if args.load_balancer { vec![crds::load_balancer_definition()] } else { crds::definitions().into() };

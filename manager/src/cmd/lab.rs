@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use kube::{Api, Client, api::PostParams};
 use prometheus_client::registry::Registry;
 use service_api::{address::Family, crds};
-use service_controllers::controller::{self, ControllerId};
+use service_controllers_runtime::controller::Controller;
 use service_lab_apiserver::{
     bootstrap::RangeOrigin,
     http::auth::Token,
@@ -24,7 +24,8 @@ use service_lab_simulator::{
     demo::{self, Access, LoadBalancers},
     nodes,
 };
-use service_page::{Page, Reconciles};
+use service_telemetry::trace;
+use service_web_ui::{Reconciles, WebUi};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
@@ -36,8 +37,11 @@ use super::{
     private_directory::{self, PrivateDirectory},
 };
 use crate::{
-    args::{AllocationMode, Controller, LabArgs, OptionalFlags},
-    page, shutdown,
+    args::{
+        AllocationMode, LabArgs,
+        controllers::{ENDPOINT_CONTROLLERS, GARBAGE_COLLECTOR, NAMESPACE, ROOT_CA, SERVICE_ACCOUNT},
+    },
+    shutdown, web_ui,
 };
 
 /// How long the lab's controllers wait before they remove a terminating ServiceCIDR that is no longer in use.
@@ -55,28 +59,28 @@ const WORKLOADS: [(&str, &str); 5] = [
 ];
 
 /// Runs the lab until a signal arrives.
-pub(super) async fn run(
-    args: LabArgs,
-    optional: &OptionalFlags,
-    reconciles: Reconciles,
-) -> Result<(), CommandError> {
-    let token = args.settings()?.token;
-    controllers::warn_of_foreign_controllers(&args.controllers.selection);
+pub(super) async fn run(mut args: LabArgs) -> Result<(), CommandError> {
+    let reconciles = Reconciles::default();
+    trace::start(&args.logging, args.demo, Some(&reconciles))?;
+    args.check()?;
+    let token = args.token()?;
+    extend_star(&mut args);
+    controllers::warn_about_foreign_controllers(&args.controllers.selection);
     let shutdown = shutdown::on_signal_or_hangup().map_err(CommandError::Signals)?;
     let location = KubeconfigLocation::choose(&args)?;
     let requested_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
     let lab_server = server::build(config(&args, token, location.file.clone())).await?;
     let simulated_nodes = resumed_nodes(&args, &lab_server).unwrap_or(requested_nodes);
     let node_count = simulated_nodes.len();
-    let has_load_balancers = is_enabled(&args, ControllerId::LoadBalancer);
+    let has_load_balancers = args.controllers.selection.enables(Controller::LoadBalancer);
     if has_load_balancers || args.controllers.selection.has_star() {
         install_pool_definition(client(&lab_server)).await;
     }
-    warn_of_inactive_kinds(&args, node_count, &lab_server.api().registry);
+    warn_about_inactive_kinds(&args, node_count, &lab_server.api().registry);
     let network = if args.network {
         let command: Vec<String> =
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
-        let load_balancer = has_load_balancers.then(|| optional.load_balancer.clone());
+        let load_balancer = has_load_balancers.then(|| args.features.load_balancer.clone());
         Some(
             lab_network::create(lab_server.api(), &simulated_nodes, &ranges(&args), &command, load_balancer)
                 .await?,
@@ -85,11 +89,11 @@ pub(super) async fn run(
         None
     };
     let (api, client) = (lab_server.api(), client(&lab_server));
-    let page = page(&args, optional, &lab_server, client.clone(), reconciles.clone(), shutdown.clone());
-    lab_server.serve_beside(page::ROOT, page.router());
-    print_connection_info(&args, node_count, &lab_server, &location.file, &page);
+    let web_ui = web_ui(&args, &lab_server, client.clone(), reconciles.clone(), shutdown.clone());
+    lab_server.mount(web_ui::ROOT, web_ui.router());
+    print_connection_info(&args, node_count, &lab_server, &location.file, &web_ui);
     // A link to the web UI can be used only once, so the demo prints a new link at its end.
-    let demo_link = args.demo.then(|| page.link(&lab_server.url(), lab_server.token().reveal()));
+    let demo_link = args.demo.then(|| web_ui.link(&lab_server.url(), lab_server.token().reveal()));
     let prober = network.as_ref().map(lab_network::Network::prober);
     let network_task = network.map(|network| {
         network.print_access_info();
@@ -104,12 +108,12 @@ pub(super) async fn run(
     let server_task = tokio::spawn(lab_server.run(shutdown.clone()));
     let simulator_task =
         tokio::spawn(simulator::run(Arc::clone(&api), simulated_nodes, prober, shutdown.clone()));
-    let controllers_task = tokio::spawn(run_controllers(&args, optional, client.clone(), shutdown.clone()));
+    let controllers_task = tokio::spawn(run_controllers(&args, client.clone(), shutdown.clone()));
     if let Some(link) = demo_link {
         let access = Access { kubeconfig: &location.file, nodes: node_count };
         // The demo's Service has no load balancer class, so a controller that is limited to a class leaves it pending.
         let load_balancers =
-            match (has_load_balancers && optional.load_balancer.class().is_none(), args.network) {
+            match (has_load_balancers && args.features.load_balancer.class().is_none(), args.network) {
                 (false, _) => LoadBalancers::Pending,
                 (true, false) => LoadBalancers::Assigned,
                 (true, true) => LoadBalancers::Announced,
@@ -131,17 +135,18 @@ pub(super) async fn run(
     Ok(controllers_result?)
 }
 
-/// Whether an optional controller runs. `--controllers=*` includes load-balancer-controller only in the demo. That controller adds a
-/// condition to every LoadBalancer Service, which would make the lab differ from a plain cluster.
-fn is_enabled(args: &LabArgs, controller: ControllerId) -> bool {
-    let selection = &args.controllers.selection;
-    let by_default = controller == ControllerId::LoadBalancer && args.demo && selection.has_star();
-    selection.mention(controller).unwrap_or(by_default)
+/// Makes `--controllers=*` stand for more controllers, because the lab always has their CRDs. load-balancer-controller is included only in
+/// the demo. It adds a condition to every LoadBalancer Service, which would make the lab differ from a plain cluster.
+fn extend_star(args: &mut LabArgs) {
+    let selection = &mut args.controllers.selection;
+    selection.extend_star([Controller::PortRanges, Controller::Pools]);
+    selection.extend_star((args.allocation == AllocationMode::Reconcile).then_some(Controller::Allocation));
+    selection.extend_star(args.demo.then_some(Controller::LoadBalancer));
 }
 
 /// Makes the API server warn about objects that this lab stores but does not act on. Each warning names the flag that enables the missing
 /// feature.
-fn warn_of_inactive_kinds(args: &LabArgs, node_count: usize, registry: &registry::Registry) {
+fn warn_about_inactive_kinds(args: &LabArgs, node_count: usize, registry: &registry::Registry) {
     if node_count == 0 {
         for (group, resource) in WORKLOADS {
             let warning = "this lab has no nodes, so workloads get no pods; start it with --nodes 3";
@@ -150,12 +155,12 @@ fn warn_of_inactive_kinds(args: &LabArgs, node_count: usize, registry: &registry
     }
     // If the user selected the controllers explicitly, load-balancer-controller may be running in another process, so there is no warning.
     let selection = &args.controllers.selection;
-    if selection.has_star() && !args.demo && selection.mention(ControllerId::LoadBalancer).is_none() {
+    if selection.has_star() && !args.demo && selection.entry(Controller::LoadBalancer.name()).is_none() {
         let warning = "this lab does not assign load balancer addresses; start it with \
                        --controllers='*,load-balancer-controller'";
         registry.warn_on_create(crds::GROUP, "loadbalancerpools", warning);
         if args.network {
-            registry.warn_of_load_balancers(
+            registry.warn_about_load_balancers(
                 "this lab does not assign load balancer addresses; use the node port, or start the lab with --demo",
             );
         }
@@ -194,70 +199,44 @@ fn client(lab_server: &Bound) -> Client {
 }
 
 /// Creates the web UI, which reads the cluster through `client`.
-fn page(
+fn web_ui(
     args: &LabArgs,
-    optional: &OptionalFlags,
     lab_server: &Bound,
     client: Client,
     reconciles: Reconciles,
     shutdown: CancellationToken,
-) -> Page {
-    let settings = service_page::Settings {
+) -> WebUi {
+    let settings = service_web_ui::Settings {
         title: format!("lab on {}", lab_server.address()),
         node_ports: args.service_node_port_range,
         hosts: Vec::new(),
-        linger: page::LINGER,
+        slice_limits: web_ui::slice_limits(&args.sync),
+        linger: web_ui::LINGER,
         shutdown,
     };
-    let authority = Arc::new(page::TokenAuthority(lab_server.token().clone()));
+    let authorizer = Arc::new(web_ui::TokenAuthorizer(lab_server.token().clone()));
     let explainer = ClusterExplainer::new(
         client.clone(),
         args.sync.max_endpoints_per_slice.get().into(),
-        optional.endpoints.options(),
+        args.features.endpoints.options(),
     );
-    let limits = page::slice_limits(&args.sync);
-    Page::with_slice_limits(client, authority, Some(Arc::new(explainer)), reconciles, settings, limits)
+    WebUi::new(client, authorizer, Arc::new(explainer), reconciles, settings)
 }
 
 /// Returns a future that runs the enabled controllers of the Service control plane until the server shuts down.
 fn run_controllers(
     args: &LabArgs,
-    optional: &OptionalFlags,
     client: Client,
     shutdown: CancellationToken,
-) -> impl Future<Output = Result<(), service_controllers::error::Error>> + use<> {
+) -> impl Future<Output = Result<(), service_client::error::Error>> + use<> {
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
     // A short grace period is enough, because the lab's allocator sees every change to a range immediately.
     settings.service_cidr_grace = SERVICE_CIDR_GRACE;
     let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
-    let mut ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
-    ledger.controllers.extend(lab_ledger_controllers(args));
-    let set = controllers::build_set(
-        settings,
-        ledger,
-        |id| is_enabled(args, id),
-        optional,
-        &mut Registry::default(),
-    );
-    Box::pin(set.run(client, shutdown))
-}
-
-/// The additional controllers that `--controllers=*` enables in the lab, because the lab always has their CRDs. They belong to the ledger,
-/// which tracks addresses and node ports. The allocation controller is included only with `--allocation=reconcile`.
-fn lab_ledger_controllers(args: &LabArgs) -> Vec<controller::Controller> {
     let selection = &args.controllers.selection;
-    let mut all = Vec::new();
-    for (name, controller) in [
-        (Controller::NodePortRange, controller::Controller::PortRanges),
-        (Controller::ServicePool, controller::Controller::Pools),
-    ] {
-        all.extend(selection.leaves_to_star(name).then_some(controller));
-    }
-    let is_decided_by_star = selection.leaves_to_star(Controller::ServiceAllocation);
-    if args.allocation == AllocationMode::Reconcile && is_decided_by_star {
-        all.push(controller::Controller::Allocation);
-    }
-    all
+    let ledger = controllers::ledger_settings(selection, ports, sharing);
+    let set = controllers::build_set(settings, ledger, selection, &args.features, &mut Registry::default());
+    Box::pin(set.run(client, shutdown))
 }
 
 fn config(args: &LabArgs, token: Option<String>, kubeconfig: PathBuf) -> LabConfig {
@@ -278,10 +257,10 @@ fn config(args: &LabArgs, token: Option<String>, kubeconfig: PathBuf) -> LabConf
         data_dir: args.data_dir.clone(),
         token: token.map(Token::new),
         controllers: Controllers {
-            garbage_collector: args.controllers.selection.enables(Controller::GarbageCollector),
-            namespaces: args.controllers.selection.enables(Controller::Namespace),
-            accounts: args.controllers.selection.enables(Controller::ServiceAccount),
-            root_ca: args.controllers.selection.enables(Controller::RootCa),
+            garbage_collector: args.controllers.selection.enables_name(GARBAGE_COLLECTOR),
+            namespaces: args.controllers.selection.enables_name(NAMESPACE),
+            accounts: args.controllers.selection.enables_name(SERVICE_ACCOUNT),
+            root_ca: args.controllers.selection.enables_name(ROOT_CA),
         },
         event_ttl: args.event_ttl.0,
         kubeconfig: Some(kubeconfig),
@@ -325,19 +304,19 @@ fn print_connection_info(
     node_count: usize,
     lab_server: &Bound,
     kubeconfig: &Path,
-    page: &Page,
+    web_ui: &WebUi,
 ) {
     println!("The API server listens on {}.", lab_server.url());
     if lab_server.address().ip().is_unspecified() {
-        println!("{}", remote_access_hint(&lab_server.addresses_of_machine(), lab_server.address().port()));
+        println!("{}", remote_access_hint(&lab_server.external_addresses(), lab_server.address().port()));
     }
     println!("Point kubectl at it: export KUBECONFIG={}", demo::shell_path(kubeconfig));
-    println!("Web UI: {}", page.link(&lab_server.url(), lab_server.token().reveal()));
+    println!("Web UI: {}", web_ui.link(&lab_server.url(), lab_server.token().reveal()));
     if node_count == 0 {
         println!("This lab has no nodes, so workloads get no pods. Add --nodes 3, or try --demo.");
     }
-    if !args.demo && Controller::ENDPOINTS.into_iter().all(|each| args.controllers.selection.enables(each)) {
-        let disabled = Controller::ENDPOINTS.map(Controller::name).join(",-");
+    if !args.demo && ENDPOINT_CONTROLLERS.into_iter().all(|each| args.controllers.selection.enables(each)) {
+        let disabled = ENDPOINT_CONTROLLERS.map(Controller::name).join(",-");
         println!(
             "This lab publishes endpoints itself. To let `run` publish them instead, add --controllers='*,-{disabled}'."
         );
@@ -393,6 +372,12 @@ mod tests {
         lab: LabArgs,
     }
 
+    fn is_enabled(line: &str, controller: Controller) -> bool {
+        let mut args = parse::<CommandLine>(line.split(' ')).unwrap().lab;
+        extend_star(&mut args);
+        args.controllers.selection.enables(controller)
+    }
+
     #[rstest::rstest]
     #[case::default("*", true)]
     #[case::none("none", false)]
@@ -402,9 +387,8 @@ mod tests {
         #[case] selection: &str,
         #[case] runs: bool,
     ) {
-        let line = ["lab", "--allocation=reconcile", "--controllers", selection];
-        let ledger = lab_ledger_controllers(&parse::<CommandLine>(line).unwrap().lab);
-        assert_eq!(ledger.contains(&controller::Controller::Allocation), runs);
+        let line = format!("lab --allocation=reconcile --controllers={selection}");
+        assert_eq!(is_enabled(&line, Controller::Allocation), runs);
     }
 
     #[rstest::rstest]
@@ -414,9 +398,8 @@ mod tests {
     #[case("lab --demo --controllers=*,-load-balancer-controller", false)]
     #[case("lab --demo --controllers=none", false)]
     fn load_balancer_controller_runs_by_name_or_in_the_demo(#[case] line: &str, #[case] runs: bool) {
-        let args = parse::<CommandLine>(line.split(' ')).unwrap().lab;
-        assert_eq!(is_enabled(&args, ControllerId::LoadBalancer), runs);
-        assert!(!is_enabled(&args, ControllerId::EndpointHealth));
+        assert_eq!(is_enabled(line, Controller::LoadBalancer), runs);
+        assert!(!is_enabled(line, Controller::EndpointHealth));
     }
 
     #[test]

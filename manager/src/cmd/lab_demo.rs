@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use service_controllers_runtime::controller::Controller;
 use service_history::captured::CapturedLine;
+use service_history::logs::Line;
 use service_history::timeline::{Builder, LogLine};
 use service_lab_apiserver::registry::verbs::Api;
 use service_lab_simulator::demo::{self, Access, DemoError, LoadBalancers};
-use service_page::Reconciles;
+use service_web_ui::Reconciles;
 
 use super::logs::drawing;
-use crate::args::{ColorMode, Controller, LabArgs};
-use crate::logs::Line;
+use crate::args::{ColorMode, LabArgs};
 use crate::paint::{Paint, Style};
 
 /// The number of rows in the timeline: three pods, and a fourth pod that replaces one of them.
@@ -35,8 +36,8 @@ pub(super) struct Demo<'a> {
 impl Demo<'_> {
     pub(super) async fn run(self, api: &Arc<Api>) -> Result<(), DemoError> {
         let mut out = io::stdout();
-        let announced = demo::tour_with(api, self.access, self.load_balancers, &mut out).await?;
-        if self.args.controllers.selection.enables(Controller::EndpointSlice) {
+        let announced = demo::tour(api, self.access, self.load_balancers, &mut out).await?;
+        if self.args.controllers.selection.enables(Controller::Slices) {
             tokio::time::sleep(PAUSE_BEFORE_TIMELINE).await;
             self.show_log(&mut out)?;
             // A single node has no room for the many pods of this step, and with --network each pod would be a process.
@@ -44,7 +45,7 @@ impl Demo<'_> {
                 demo::show_slicing(api, &mut out).await?;
             }
         }
-        demo::suggest_with(&mut out, self.access, &program(), Some(&self.link), announced)
+        demo::suggest(&mut out, self.access, &program(), Some(&self.link), announced)
     }
 
     /// Draws the timeline of the Service `hello` from the controller's log, and describes its last outage.
@@ -53,7 +54,7 @@ impl Demo<'_> {
         let lines: Vec<Line> = captured
             .iter()
             .map(CapturedLine::to_line)
-            .filter(|line| line.field("controller") == Some(Controller::EndpointSlice.name()))
+            .filter(|line| line.field("controller") == Some(Controller::Slices.name()))
             .filter(|line| line.object().as_deref() == Some("demo/hello"))
             .collect();
         let mut builder = Builder::new("demo", "hello");

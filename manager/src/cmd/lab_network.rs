@@ -1,7 +1,7 @@
 //! `lab --network`: creates network namespaces for nodes and pods, runs a proxy on each node, and lets the simulated kubelets probe the
 //! pods. A node can also run an announcer, which answers ARP and NDP for load balancer addresses.
 
-use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use futures::future::BoxFuture;
 use ipnet::IpNet;
@@ -13,8 +13,8 @@ use service_lab_apiserver::{
     local::{CONFIG_MAPS, Local},
     registry::{error::ApiError, verbs::Api},
 };
-use service_lab_network::{Fabric, Namespace, NetworkError, NodePlace, Pods, Settings};
-use service_lab_simulator::nodes::{self, Found, ProbeRequest, Prober, SimulatedNode, simulated_node};
+use service_lab_network::{Fabric, Namespace, NetworkError, NodeAddresses, Pods, Settings};
+use service_lab_simulator::nodes::{self, ProbeRequest, ProbeResult, Prober, SimulatedNode, simulated_node};
 use service_nodeproxy::{
     agent,
     config::{LocalTraffic, RuleSettings},
@@ -22,12 +22,11 @@ use service_nodeproxy::{
 use tokio_util::sync::CancellationToken;
 
 use super::node_proxy::{self, ProxyLauncher, RunningComponent};
-use crate::args::LoadBalancerFlags;
+use crate::args::LoadBalancerArgs;
 
 /// The listen addresses of a node's proxy. All proxies can use the same ports, because each runs in its own network namespace.
 const HEALTH: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 10256);
 const METRICS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 10249);
-const SYNC_PERIOD: Duration = Duration::from_secs(30);
 
 /// The namespace and name of the ConfigMap that shows the proxies' configuration.
 const CONFIG_MAP_NAMESPACE: &str = "kube-system";
@@ -44,12 +43,12 @@ pub(super) struct Network {
     /// The words of `--proxy-command`. Empty if the built-in proxy runs.
     command: Vec<String>,
     /// The flags of the announcers, or `None` if the nodes run no announcers.
-    load_balancer: Option<LoadBalancerFlags>,
+    load_balancer: Option<LoadBalancerArgs>,
 }
 
 /// Why the network could not be set up.
 #[derive(Debug, thiserror::Error)]
-pub enum LabNetworkError {
+pub(crate) enum LabNetworkError {
     /// The network cannot be created.
     #[error(transparent)]
     Network(#[from] NetworkError),
@@ -65,9 +64,9 @@ pub(super) async fn create(
     nodes: &[SimulatedNode],
     services: &[IpNet],
     command: &[String],
-    load_balancer: Option<LoadBalancerFlags>,
+    load_balancer: Option<LoadBalancerArgs>,
 ) -> Result<Network, LabNetworkError> {
-    let place = |node: &SimulatedNode| NodePlace {
+    let place = |node: &SimulatedNode| NodeAddresses {
         name: node.name.clone(),
         addresses: node.addresses.clone(),
         pod_ranges: node.pod_ranges.clone(),
@@ -75,7 +74,7 @@ pub(super) async fn create(
     let settings = Settings { nodes: nodes.iter().map(place).collect(), service_ranges: services.to_vec() };
     let families: Vec<Family> = services.iter().map(|range| Family::of(range.addr())).collect();
     let local = Local::new(api, "kubelet");
-    let fabric = Fabric::make(settings).await?;
+    let fabric = Fabric::create(settings).await?;
     // There are no rules to remove yet, so this cleanup only tests whether the kernel supports nftables.
     let check_nftables =
         |namespace: &Namespace| namespace.within(|| agent::clean_up(&families).map_err(io::Error::other));
@@ -122,7 +121,7 @@ impl Network {
         kubeconfig: PathBuf,
         shutdown: CancellationToken,
     ) {
-        let _api_forwarder = self.fabric.pass_on_to(api_server);
+        let _api_forwarder = self.fabric.forward_to(api_server);
         if let Err(error) = self.publish_configuration() {
             tracing::warn!(%error, "failed to publish the kube-proxy ConfigMap");
         }
@@ -174,7 +173,6 @@ impl Network {
         let pods = self.families.iter().map(|family| simulated_node::pods_of_all_nodes(*family));
         agent::Settings {
             node_name: node.to_owned(),
-            proxy_name: None,
             families: self.families.clone(),
             rules: RuleSettings {
                 local_traffic: LocalTraffic::ClusterCidrs(pods.collect()),
@@ -182,9 +180,7 @@ impl Network {
             },
             health: Some(HEALTH),
             metrics: Some(METRICS),
-            bind_hard_fail: false,
-            sync_period: SYNC_PERIOD,
-            min_sync_period: Duration::ZERO,
+            ..agent::Settings::default()
         }
     }
 }
@@ -192,13 +188,16 @@ impl Network {
 fn start_announcer(
     node: &str,
     namespace: Namespace,
-    flags: &LoadBalancerFlags,
+    flags: &LoadBalancerArgs,
     client: Client,
     shutdown: CancellationToken,
 ) -> io::Result<RunningComponent> {
-    let mut settings = service_announcer::Settings::new(node);
-    settings.class = flags.class();
-    settings.metallb_namespace = flags.metallb_namespace();
+    let settings = service_announcer::Settings {
+        node_name: node.to_owned(),
+        class: flags.class(),
+        metallb_namespace: flags.metallb_namespace(),
+        ..service_announcer::Settings::default()
+    };
     RunningComponent::thread("announcer", node.to_owned(), namespace, move || async move {
         // All nodes stop together, so the announcer stops at once instead of handing its addresses to another node.
         let announce = service_announcer::run(client, settings, CancellationToken::new());
@@ -215,26 +214,26 @@ impl Prober for PodProber {
     }
 
     /// Runs one probe and returns its result.
-    fn ask(&self, request: ProbeRequest) -> BoxFuture<'static, Found> {
+    fn probe(&self, request: ProbeRequest) -> BoxFuture<'static, ProbeResult> {
         let pods = self.0.clone();
         Box::pin(async move {
             let pod = (request.namespace.as_str(), request.pod.as_str());
             match pods.probe(pod, &request.container, &request.probe).await {
-                Ok(()) => Found::Passed,
-                Err(reason) => Found::Failed(reason),
+                Ok(()) => ProbeResult::Passed,
+                Err(reason) => ProbeResult::Failed(reason),
             }
         })
     }
 
     /// Waits until a container exits or a pod is evicted. Returns the pod's namespace, its name and what happened.
-    fn ended(&self) -> BoxFuture<'_, (String, String, nodes::Ended)> {
+    fn next_termination(&self) -> BoxFuture<'_, (String, String, nodes::Termination)> {
         Box::pin(async {
-            let (namespace, pod, ended) = self.0.ended().await;
+            let (namespace, pod, ended) = self.0.next_termination().await;
             let ended = match ended {
-                service_lab_network::Ended::Container { name, code } => {
-                    nodes::Ended::Container { name, code }
+                service_lab_network::Termination::Container { name, code } => {
+                    nodes::Termination::Container { name, code }
                 }
-                service_lab_network::Ended::Evicted(reason) => nodes::Ended::Evicted(reason),
+                service_lab_network::Termination::Evicted(reason) => nodes::Termination::Evicted(reason),
             };
             (namespace, pod, ended)
         })

@@ -8,7 +8,7 @@ use service_lab_apiserver::{http::pods::PodServer, registry::verbs::Api};
 use service_lab_simulator::nodes::{Prober, SimulatedNode};
 use tokio_util::sync::CancellationToken;
 
-use crate::args::LoadBalancerFlags;
+use crate::args::LoadBalancerArgs;
 
 /// An empty enum, because no network can be created on this system.
 pub(super) enum Network {}
@@ -16,14 +16,14 @@ pub(super) enum Network {}
 /// The system has no network namespaces.
 #[derive(Debug, thiserror::Error)]
 #[error("--network requires Linux; omit the flag, or run the lab in a Linux virtual machine")]
-pub struct LabNetworkError;
+pub(crate) struct LabNetworkError;
 
 pub(super) fn create(
     _: Arc<Api>,
     _: &[SimulatedNode],
     _: &[IpNet],
     _: &[String],
-    _: Option<LoadBalancerFlags>,
+    _: Option<LoadBalancerArgs>,
 ) -> future::Ready<Result<Network, LabNetworkError>> {
     future::ready(Err(LabNetworkError))
 }

@@ -1,28 +1,28 @@
 //! Implements the subcommands. Each one receives flags that are already parsed and validated.
 
 #[cfg_attr(not(target_os = "linux"), path = "announce_unsupported.rs")]
-pub(crate) mod announce;
-pub(crate) mod check;
+mod announce;
+mod check;
 mod components;
 mod controllers;
 mod explain;
-pub(crate) mod install_crds;
+mod install_crds;
 mod lab;
 mod lab_demo;
 #[cfg_attr(not(target_os = "linux"), path = "lab_network_unsupported.rs")]
-pub mod lab_network;
+mod lab_network;
 mod logs;
 #[cfg(target_os = "linux")]
 mod node_proxy;
 mod private_directory;
-pub(crate) mod probe;
+mod probe;
 mod proxy;
 mod ranges;
 mod run;
 mod shadow;
 mod shell;
 mod simulate;
-pub(crate) mod verify;
+mod verify;
 mod webhook;
 
 use std::io;
@@ -30,20 +30,24 @@ use std::io;
 use service_lab_apiserver::server::BuildError;
 use service_lab_simulator::{demo::DemoError, nodes::SettingsError};
 use service_lab_store::StoreError;
-use service_page::Reconciles;
-
-use crate::otlp::TracingError;
-use crate::{
+use service_telemetry::otlp::TracingError;
+use service_telemetry::{
     admin::{BindError, CertificateError},
-    args::{AddedFlags, Command, ExplainFormat, LabError, LeaseError},
+    trace::{self, TraceError},
+};
+
+use crate::{
+    args::{
+        CheckArgs, Command, DiffArgs, ExplainArgs, LabError, LeaseError, ProbeArgs, RangesArgs, SimulateArgs,
+        VerifyArgs,
+    },
     cluster::ClusterError,
     objects::dump::DumpError,
-    trace::{self, TraceError},
 };
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum CommandError {
+pub(crate) enum CommandError {
     /// The flags of `lab` are inconsistent.
     #[error(transparent)]
     Lab(#[from] LabError),
@@ -81,7 +85,7 @@ pub enum CommandError {
     Cluster(#[from] ClusterError),
     /// The controllers stopped with an error.
     #[error(transparent)]
-    Controllers(#[from] service_controllers::error::Error),
+    Controllers(#[from] service_client::error::Error),
     /// The proxy failed.
     #[error(transparent)]
     Proxy(#[from] proxy::ProxyError),
@@ -91,6 +95,21 @@ pub enum CommandError {
     /// Input files cannot be read.
     #[error(transparent)]
     Dump(#[from] DumpError),
+    /// `check` could not check everything.
+    #[error(transparent)]
+    Check(#[from] check::CheckError),
+    /// `probe` could not run.
+    #[error(transparent)]
+    Probe(#[from] probe::ProbeError),
+    /// `verify` could not run.
+    #[error(transparent)]
+    Verify(#[from] verify::VerifyError),
+    /// The announcer failed.
+    #[error(transparent)]
+    Announce(#[from] announce::AnnounceError),
+    /// A CRD cannot be installed.
+    #[error(transparent)]
+    InstallCrds(#[from] install_crds::InstallError),
     /// `explain` failed.
     #[error(transparent)]
     Explain(#[from] explain::ExplainError),
@@ -152,46 +171,36 @@ fn start_hint(error: &BuildError) -> String {
     }
 }
 
-/// Runs a command to completion.
-pub async fn run(command: Command) -> Result<(), CommandError> {
-    Box::pin(run_with(command, AddedFlags::default())).await
-}
-
-pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), CommandError> {
-    match command {
-        Command::Lab(args) => {
-            let reconciles = Reconciles::default();
-            trace::start_with(&args.logging, &flags.levels, args.demo, Some(&reconciles))?;
-            lab::run(args, &flags.optional, reconciles).await
-        }
-        Command::Proxy(args) => proxy::run(args, &flags.proxy).await,
-        Command::Run(args) => {
-            let reconciles = args.page.then(Reconciles::default);
-            let verbosity = trace::start_with(&args.logging, &flags.levels, false, reconciles.as_ref())?;
-            run::run(args, flags.connection, flags.upstream, &flags.optional, verbosity, reconciles).await
-        }
-        Command::Webhook(args) => {
-            let verbosity = trace::start(&args.logging, false, None)?;
-            webhook::run(args, flags.webhook, flags.connection, verbosity).await
-        }
-        Command::Diff(args) => {
-            trace::start_with(&args.logging, &flags.levels, true, None)?;
-            shadow::diff(args, &flags.optional, flags.output.unwrap_or(ExplainFormat::Text)).await
-        }
-        Command::Explain(args) => {
-            trace::start(&args.logging, true, None)?;
-            explain::run(args, flags.explain).await
-        }
-        Command::Simulate(args) => {
-            trace::start(&args.logging, true, None)?;
-            simulate::run(args, flags.simulate).await
-        }
-        Command::Ranges(args) => {
-            trace::start(&args.logging, true, None)?;
-            ranges::run(args, flags.output).await
-        }
-        Command::Logs(args) => logs::run(args, flags.logs, flags.output == Some(ExplainFormat::Yaml)).await,
-        Command::Completion(args) => shell::completion(args),
-        Command::Man(args) => shell::man(&args),
+/// Runs a command to completion. Returns `false` if `check`, `probe` or `verify` found a problem.
+pub(crate) async fn run(command: Command) -> Result<bool, CommandError> {
+    if let Command::Check(CheckArgs { logging, .. })
+    | Command::Probe(ProbeArgs { logging, .. })
+    | Command::Verify(VerifyArgs { logging, .. })
+    | Command::Diff(DiffArgs { logging, .. })
+    | Command::Explain(ExplainArgs { logging, .. })
+    | Command::Simulate(SimulateArgs { logging, .. })
+    | Command::Ranges(RangesArgs { logging, .. }) = &command
+    {
+        // These commands print a result, so by default they log only problems.
+        trace::start(logging, true, None)?;
     }
+    match command {
+        Command::Check(args) => return Ok(check::run(&args).await?),
+        Command::Probe(args) => return Ok(probe::run(&args).await?),
+        Command::Verify(args) => return Ok(verify::run(&args).await?),
+        Command::Lab(args) => lab::run(args).await?,
+        Command::Run(args) => run::run(args).await?,
+        Command::Diff(args) => shadow::diff(args).await?,
+        Command::Explain(args) => explain::run(args).await?,
+        Command::Simulate(args) => simulate::run(args).await?,
+        Command::Proxy(args) => proxy::run(args).await?,
+        Command::Ranges(args) => ranges::run(args).await?,
+        Command::Webhook(args) => webhook::run(args).await?,
+        Command::Logs(args) => logs::run(args).await?,
+        Command::Completion(args) => shell::completion(args)?,
+        Command::Man(args) => shell::man(&args)?,
+        Command::Announce(args) => Box::pin(announce::run(args)).await?,
+        Command::InstallCrds(args) => install_crds::run(&args).await?,
+    }
+    Ok(true)
 }

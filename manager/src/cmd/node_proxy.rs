@@ -18,11 +18,11 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// A node and the settings of its proxy.
 pub(super) struct ProxyLauncher {
     /// The node's name.
-    pub node: String,
+    pub(crate) node: String,
     /// The node's network namespace.
-    pub namespace: Namespace,
+    pub(crate) namespace: Namespace,
     /// The settings of the node's proxy.
-    pub settings: agent::Settings,
+    pub(crate) settings: agent::Settings,
 }
 
 /// A component that is running on one node.
@@ -30,7 +30,7 @@ pub(super) enum RunningComponent {
     /// The thread of the built-in proxy or announcer.
     Thread(thread::JoinHandle<()>),
     /// The task that runs and restarts an external program.
-    Program(JoinHandle<()>),
+    Cli(JoinHandle<()>),
 }
 
 impl RunningComponent {
@@ -60,7 +60,7 @@ impl RunningComponent {
             Self::Thread(thread) => {
                 let _ = tokio::task::spawn_blocking(move || thread.join()).await;
             }
-            Self::Program(task) => {
+            Self::Cli(task) => {
                 let _ = task.await;
             }
         }
@@ -71,7 +71,7 @@ impl ProxyLauncher {
     /// Starts the built-in proxy on a thread in the node's network namespace.
     pub(super) fn start(self, client: Client, shutdown: CancellationToken) -> io::Result<RunningComponent> {
         RunningComponent::thread("proxy", self.node, self.namespace, move || {
-            agent::run(client, self.settings, shutdown)
+            agent::run(client, self.settings, prometheus_client::registry::Registry::default(), shutdown)
         })
     }
 
@@ -98,7 +98,7 @@ impl ProxyLauncher {
                 self.supervise(command, &shutdown).await;
             }
         });
-        Ok(RunningComponent::Program(task))
+        Ok(RunningComponent::Cli(task))
     }
 
     async fn supervise(&self, mut command: Command, shutdown: &CancellationToken) {

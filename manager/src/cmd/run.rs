@@ -7,9 +7,9 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
 use service_allocators::PortSharing;
-use service_controllers::{
-    allocation::Gauges,
-    leadership::Leadership,
+use service_controllers::shadow::Differences;
+use service_controllers_allocation::allocation::Gauges;
+use service_controllers_runtime::{
     lease::Candidate,
     report::{
         log::FailureLog,
@@ -17,34 +17,30 @@ use service_controllers::{
         reconcile::{Listener, Listeners},
     },
 };
-use service_page::{Page, Reconciles};
+use service_telemetry::process_metrics::ProcessMetrics;
+use service_telemetry::{
+    admin::{self, Access, AdminState, Certificate},
+    otlp, trace,
+};
+use service_web_ui::{Reconciles, WebUi};
 
 use super::{CommandError, controllers, explain::ClusterExplainer, lab::connect_address, shadow};
 use crate::{
-    admin::{self, Access, Certificate, Shown as AdminState},
     args::{DEFAULT_SECURE_PORT, LeaseArgs, RunArgs, ServingArgs},
-    cluster::{self, Watched},
-    otlp, page,
-    process_metrics::ProcessMetrics,
-    shadow::Differences,
-    shutdown,
-    trace::Verbosity,
+    cluster::{self, ClientHooks},
+    shutdown, web_ui,
 };
 
 /// Runs the controllers until a signal arrives or the Lease is lost.
-pub(super) async fn run(
-    args: RunArgs,
-    connection: crate::args::ConnectionFlags,
-    upstream: crate::args::UpstreamFlags,
-    optional: &crate::args::OptionalFlags,
-    verbosity: Verbosity,
-    reconciles: Option<Reconciles>,
-) -> Result<(), CommandError> {
+pub(super) async fn run(args: RunArgs) -> Result<(), CommandError> {
+    let reconciles = args.page.then(Reconciles::default);
+    let verbosity = trace::start(&args.logging, false, reconciles.as_ref())?;
+    let RunArgs { connection, upstream, features, .. } = &args;
     args.lease.check()?;
-    controllers::warn_of_foreign_controllers(&args.controllers.selection);
-    controllers::warn_of_lab_only(&args.controllers.selection);
+    controllers::warn_about_foreign_controllers(&args.controllers.selection);
+    controllers::warn_about_lab_only(&args.controllers.selection);
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
-    let traces = args.tracing_config_file.as_deref().map(otlp::start_by).transpose()?;
+    let traces = args.tracing_config_file.as_deref().map(otlp::start_from_file).transpose()?;
     let (traces, exporter) = traces.unzip();
     let certificate = certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
@@ -56,7 +52,7 @@ pub(super) async fn run(
         }
         bound => bound?,
     };
-    tracing::info!(address = %admin.address(), "{}", service_controllers::report::format::LISTENING);
+    tracing::info!(address = %admin.address(), "{}", service_controllers_runtime::report::format::LISTENING);
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
@@ -70,59 +66,63 @@ pub(super) async fn run(
     }
     let gauges = Gauges::register(&mut registry);
     let watched =
-        Watched { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
-    let server = upstream.master.filter(|address| !address.is_empty());
-    let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server };
+        ClientHooks { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
+    let server = upstream.master.clone().filter(|address| !address.is_empty());
+    let place = cluster::ClusterLocation {
+        file: args.kubeconfig.clone(),
+        context: connection.context.clone(),
+        server,
+    };
     let client = tokio::select! {
-        client = cluster::connect_with(place, watched, connection.kube_api_content_type) => client?,
+        client = cluster::connect(place, watched, connection.kube_api_content_type) => client?,
         () = shutdown.cancelled() => return Ok(()),
     };
     settings.metrics.requests().export_failures();
     settings.kube_api_qps = args.rate.kube_api_qps;
     settings.kube_api_burst = args.rate.kube_api_burst;
     let listeners = traces.into_iter().map(|traces| Arc::new(traces) as Arc<dyn Listener>);
-    settings.told = Listeners::new(listeners);
-    let uses_lease = args.lease.leader_elect && !args.shadow;
-    settings.leader_election = uses_lease.then(|| lease_candidate(&args.lease));
-    if uses_lease {
-        settings.leadership = Leadership::follower();
-    }
+    settings.listeners = Listeners::new(listeners);
+    settings.leader_election =
+        (args.lease.leader_elect && !args.shadow).then(|| lease_candidate(&args.lease));
     let ports = args.ledger.service_node_port_range;
-    let mut ledger =
-        controllers::ledger_settings(&args.controllers.selection, ports, PortSharing::default(), &settings);
+    let mut ledger = controllers::ledger_settings(&args.controllers.selection, ports, PortSharing::default());
     ledger.repair = controllers::repair(args.ledger.repair);
     ledger.protect = args.ledger.protect_addresses;
     ledger.gauges = gauges;
-    let is_enabled_by_name = |controller| args.controllers.selection.mention(controller) == Some(true);
-    let mut set =
-        controllers::build_set(settings.clone(), ledger, is_enabled_by_name, optional, &mut registry);
+    let mut set = controllers::build_set(
+        settings.clone(),
+        ledger,
+        &args.controllers.selection,
+        features,
+        &mut registry,
+    );
     set.logs_upstream_history = args.shadow;
     set.shadow_grace = args.shadow_grace.0;
     set.endpoint_options.infers_silent_nodes = args.shadow;
     controllers::log_enabled(&set, &args.controllers.selection);
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
-    let page = reconciles.map(|reconciles| {
-        tracing::info!(url = %format!("https://{}{}/", connect_address(admin.address()), page::ROOT), "serving the web UI");
-        let settings = service_page::Settings {
+    let web_ui = reconciles.map(|reconciles| {
+        tracing::info!(url = %format!("https://{}{}/", connect_address(admin.address()), web_ui::ROOT), "serving the web UI");
+        let settings = service_web_ui::Settings {
             title: cluster_title(&args),
             node_ports: args.ledger.service_node_port_range,
             hosts: args.page_hosts.clone(),
-            linger: page::LINGER,
+            slice_limits: web_ui::slice_limits(&args.sync),
+            linger: web_ui::LINGER,
             shutdown: shutdown.child_token(),
         };
-        let authority = Arc::new(page::ReviewAuthority(Arc::clone(&access)));
+        let authorizer = Arc::new(web_ui::ReviewAuthorizer(Arc::clone(&access)));
         let max_per_slice = args.sync.max_endpoints_per_slice.get().into();
-        let explainer = ClusterExplainer::new(client.clone(), max_per_slice, optional.endpoints.options());
-        let limits = page::slice_limits(&args.sync);
-        Page::with_slice_limits(client.clone(), authority, Some(Arc::new(explainer)), reconciles, settings, limits)
+        let explainer = ClusterExplainer::new(client.clone(), max_per_slice, features.endpoints.options());
+        WebUi::new(client.clone(), authorizer, Arc::new(explainer), reconciles, settings)
     });
     let admin_state = AdminState {
         readiness: settings.readiness.clone(),
         metrics: Arc::new(RwLock::new(registry)),
         verbosity,
         access,
-        page: page.map(|page| page.router()),
+        page: web_ui.map(|web_ui| web_ui.router()),
     };
     let caches_pending = admin_state.readiness.wait_for("caches");
     let caches_filled = settings.ready.clone();
@@ -173,7 +173,7 @@ pub(super) fn certificate(args: &ServingArgs) -> Result<Arc<Certificate>, Comman
     Ok(match (&args.tls_cert_file, &args.tls_private_key_file) {
         (Some(certificate), Some(key)) => Certificate::from_files(certificate, key)?,
         // Without files, a certificate is generated.
-        _ => Certificate::made(&[args.bind_address])?,
+        _ => Certificate::self_signed(&[args.bind_address])?,
     })
 }
 

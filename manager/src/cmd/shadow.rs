@@ -14,21 +14,19 @@ use prometheus_client::{encoding::text::encode, registry::Registry};
 use serde_json::json;
 use service_allocators::PortSharing;
 use service_client::source::printable;
-use service_controllers::{
-    report::metrics::Metrics,
-    runtime::{ControllerSet, Settings},
-    words::counted,
-};
-use tokio::time::{Instant, sleep};
+use service_controllers::runtime::{ControllerSet, Settings};
+use service_controllers::shadow::{Differences, Withheld, explain};
+use service_controllers_diagnostics::words::counted;
+use service_controllers_runtime::report::metrics::Metrics;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{CommandError, controllers};
 use crate::{
-    args::{DiffArgs, ExplainFormat, LogFormat, OptionalFlags},
-    cluster::{self, Watched},
+    args::{DiffArgs, LogFormat, OutputFormat},
+    cluster::{self, ClientHooks},
     output::{format_output, to_stdout},
     progress::Progress,
-    shadow::{Differences, Withheld, explain},
     shutdown,
 };
 
@@ -44,43 +42,35 @@ pub(super) async fn log_differences(differences: Arc<Differences>, client: Clien
     loop {
         sleep(REPORT_INTERVAL).await;
         differences.verify(&client, grace).await;
-        let lasting = differences.lasting(grace, Instant::now());
+        let lasting = differences.lasting(grace);
         explain(&client, &lasting, |_, lines| tracing::warn!("{}", lines.replace("\n  ", "; "))).await;
     }
 }
 
 /// Prints what the controllers would write to a cluster. Succeeds only if everything was planned and nothing differs.
-pub(super) async fn diff(
-    args: DiffArgs,
-    optional: &OptionalFlags,
-    format: ExplainFormat,
-) -> Result<(), CommandError> {
-    controllers::warn_of_foreign_controllers(&args.controllers.selection);
-    controllers::warn_of_lab_only(&args.controllers.selection);
+pub(super) async fn diff(args: DiffArgs) -> Result<(), CommandError> {
+    controllers::warn_about_foreign_controllers(&args.controllers.selection);
+    controllers::warn_about_lab_only(&args.controllers.selection);
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
-    let result = shutdown.run_until_cancelled(Box::pin(compare_and_print(&args, optional, format))).await;
+    let result = shutdown.run_until_cancelled(Box::pin(compare_and_print(&args))).await;
     result.unwrap_or_else(|| Err(incomplete("interrupted by a signal")))
 }
 
-async fn compare_and_print(
-    args: &DiffArgs,
-    optional: &OptionalFlags,
-    format: ExplainFormat,
-) -> Result<(), CommandError> {
+async fn compare_and_print(args: &DiffArgs) -> Result<(), CommandError> {
     let mut registry = Registry::default();
-    let set = controller_set(args, optional, &mut registry);
+    let set = controller_set(args, &mut registry);
     let Settings { metrics, renewed, .. } = &set.settings;
-    let watched = Watched { requests: metrics.requests().clone(), renewed: Arc::clone(renewed) };
-    let client = cluster::connect_as_kubectl(&args.place, watched).await?;
+    let watched = ClientHooks { requests: metrics.requests().clone(), renewed: Arc::clone(renewed) };
+    let client = cluster::connect_as_kubectl(&args.cluster, watched).await?;
     let differences = Differences::new(&mut registry, args.shadow_grace.0);
     compare(set, &differences, &client).await?;
 
-    let mut lasting = differences.lasting(args.shadow_grace.0, Instant::now());
+    let mut lasting = differences.lasting(args.shadow_grace.0);
     if let Some(namespace) = &args.namespace {
         lasting.retain(|write| write.is_in(namespace));
     }
     let services = differences.services(args.namespace.as_deref());
-    print(&client, &lasting, services, format).await?;
+    print(&client, &lasting, services, args.output).await?;
     let undecodable = undecodable_resources(&registry);
     if !undecodable.is_empty() {
         return Err(incomplete(&format!("some {} cannot be decoded", undecodable.join(" and "))));
@@ -96,18 +86,13 @@ async fn compare_and_print(
     if lasting.is_empty() { Ok(()) } else { Err(CommandError::Differences(lasting.len())) }
 }
 
-fn controller_set(args: &DiffArgs, optional: &OptionalFlags, registry: &mut Registry) -> ControllerSet {
+fn controller_set(args: &DiffArgs, registry: &mut Registry) -> ControllerSet {
     let selection = &args.controllers.selection;
     let mut settings = controllers::settings(&args.sync, selection);
     settings.metrics = Metrics::register(registry);
-    let ledger = controllers::ledger_settings(
-        selection,
-        args.service_node_port_range,
-        PortSharing::default(),
-        &settings,
-    );
-    let is_enabled_by_name = |controller| selection.mention(controller) == Some(true);
-    let mut set = controllers::build_set(settings, ledger, is_enabled_by_name, optional, registry);
+    let ledger =
+        controllers::ledger_settings(selection, args.service_node_port_range, PortSharing::default());
+    let mut set = controllers::build_set(settings, ledger, selection, &args.features, registry);
     set.endpoint_options.infers_silent_nodes = true;
     set
 }
@@ -142,8 +127,8 @@ async fn compare(
     };
     tokio::select! {
         () = comparison => Ok(()),
-        failure = watches.gives_up(FAILURE_TIMEOUT) => Err(incomplete(&failure.to_string())),
-        failure = differences.gives_up(FAILURE_TIMEOUT) => Err(incomplete(&failure)),
+        failure = watches.permanent_failure(FAILURE_TIMEOUT) => Err(incomplete(&failure.to_string())),
+        failure = differences.lasting_failure(FAILURE_TIMEOUT) => Err(incomplete(&failure)),
         stopped = Box::pin(set.run(differences.withhold(client), CancellationToken::new())) => {
             stopped?;
             Err(incomplete("the controllers stopped"))
@@ -175,13 +160,13 @@ async fn print(
     client: &Client,
     writes: &[Withheld],
     services: Option<usize>,
-    format: ExplainFormat,
+    format: OutputFormat,
 ) -> Result<(), CommandError> {
     let progress = Progress::new("differences described");
     let mut text = String::new();
     let mut described = Vec::new();
     explain(client, writes, |write, description| {
-        if format == ExplainFormat::Text {
+        if format == OutputFormat::Text {
             text.extend(description.lines().map(|line| printable(line).into_owned() + "\n"));
         } else {
             described.push(json!({
@@ -199,8 +184,6 @@ async fn print(
 
 #[cfg(test)]
 mod tests {
-    use service_client::objects::ObjectKind;
-
     use super::*;
 
     #[test]
@@ -208,7 +191,7 @@ mod tests {
         let mut registry = Registry::default();
         let metrics = Metrics::register(&mut registry);
         assert!(undecodable_resources(&registry).is_empty());
-        metrics.watches().unreadable(ObjectKind::Pods);
+        metrics.watches().count_undecodable("pods");
         assert_eq!(undecodable_resources(&registry), ["pods"]);
     }
 }

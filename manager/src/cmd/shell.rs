@@ -9,21 +9,21 @@ use clap::CommandFactory as _;
 
 use super::CommandError;
 use crate::{
-    args::{CompletionArgs, ManArgs, Program},
+    args::{Cli, CompletionArgs, ManArgs},
     generated,
 };
 
 /// The manual pages cannot be written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write manual pages to {}: {source}; choose another directory with --dir", dir.display())]
-pub struct ManError {
+pub(crate) struct ManError {
     dir: PathBuf,
     source: io::Error,
 }
 
 /// Prints the completion script for a shell.
 pub(super) fn completion(args: CompletionArgs) -> Result<(), CommandError> {
-    let (mut script, mut command) = (Vec::new(), Program::command());
+    let (mut script, mut command) = (Vec::new(), Cli::command());
     let name = command.get_name().to_owned();
     clap_complete::aot::generate(args.shell, &mut command, name, &mut script);
     match io::stdout().lock().write_all(&script) {
@@ -40,7 +40,7 @@ pub(super) fn man(args: &ManArgs) -> Result<(), CommandError> {
 
 fn pages(dir: &Path) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    let root = Program::command().disable_help_subcommand(true);
+    let root = Cli::command().disable_help_subcommand(true);
     let program = root.get_name();
     let subcommands = root.get_subcommands().map(|command| format!("{program}-{}", command.get_name()));
     for page in subcommands.chain([program.to_owned()]) {

@@ -4,28 +4,30 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
-use service_controllers::ledger::{self, WatchOptions};
-use service_controllers::readiness::Readiness;
-use service_controllers::report::metrics::WatchMetrics;
-use service_controllers::webhook::rotation::{Keeper as CertificateRotator, Source};
-use service_controllers::webhook::{Replica, Settings, Webhook, WebhookMetrics, server};
+use service_controllers_allocation::ledger;
+use service_controllers_allocation::webhook::rotation::{CertificateRotator, Source};
+use service_controllers_allocation::webhook::{Replica, Settings, Webhook, WebhookMetrics, server};
+use service_controllers_runtime::readiness::Readiness;
+use service_controllers_runtime::report::metrics::WatchMetrics;
+use service_telemetry::process_metrics::ProcessMetrics;
+use service_telemetry::{
+    admin::{self, Access, AdminState},
+    trace,
+};
 
 use super::CommandError;
 use crate::{
-    admin::{self, Access, Shown as AdminState},
-    args::{ServingArgs, WebhookArgs, WebhookFlags},
-    cluster::{self, Watched},
-    process_metrics::ProcessMetrics,
+    args::{ServingArgs, WebhookArgs},
+    cluster::{self, ClientHooks},
     shutdown,
-    trace::Verbosity,
 };
 
-pub(super) use service_controllers::webhook::rotation::WebhookCertificateError;
+pub(super) use service_controllers_allocation::webhook::rotation::WebhookCertificateError;
 
 fn certificate_source(args: &WebhookArgs) -> Source {
     match (&args.serving.tls_cert_file, &args.serving.tls_private_key_file) {
         (Some(certificate), Some(key)) => {
-            let name = args.webhook_service.for_the_api_server();
+            let name = args.webhook_service.dns_name();
             Source::Files { certificate: certificate.clone(), key: key.clone(), name }
         }
         _ => Source::Own {
@@ -35,41 +37,27 @@ fn certificate_source(args: &WebhookArgs) -> Source {
     }
 }
 
-/// The pod's namespace, if the webhook connects as the pod's service account. Returns `None` if a kubeconfig is used, because the
-/// kubeconfig may point to another cluster.
-fn pod_namespace(args: &WebhookArgs, context: Option<&str>) -> Option<String> {
-    let has_kubeconfig = args.kubeconfig.is_some()
-        || context.is_some()
-        || std::env::var_os("KUBECONFIG").is_some_and(|files| !files.is_empty());
-    kube::Config::incluster().ok().filter(|_| !has_kubeconfig).map(|config| config.default_namespace)
-}
-
 /// Serves admission requests until a signal arrives and the shutdown delay has passed.
-pub(super) async fn run(
-    mut args: WebhookArgs,
-    flags: WebhookFlags,
-    connection: crate::args::ConnectionFlags,
-    verbosity: Verbosity,
-) -> Result<(), CommandError> {
-    let share = args.share()?;
-    if flags.uses_default_service
-        && let Some(namespace) = pod_namespace(&args, connection.context.as_deref())
-    {
-        args.webhook_service.namespace = namespace;
-    }
+pub(super) async fn run(args: WebhookArgs) -> Result<(), CommandError> {
+    let verbosity = trace::start(&args.logging, false, None)?;
+    let (share, connection) = (args.share()?, &args.connection);
     let signal = shutdown::on_signal().map_err(CommandError::Signals)?;
-    let shutdown = server::after_delay(signal.clone(), flags.shutdown_delay_duration.0);
+    let shutdown = server::after_delay(signal.clone(), args.shutdown_delay_duration.0);
     let admin_certificate = super::run::certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let admin = admin::bind(bind_address, secure_port, admin_certificate.server_config()?).await?;
     let (listener, address) =
         admin::listen_with_address(bind_address, args.webhook_port, "--webhook-port").await?;
     let certificate_rotator = CertificateRotator::start(certificate_source(&args))?;
-    tracing::info!(address = %admin.address(), "{}", service_controllers::report::format::LISTENING);
+    tracing::info!(address = %admin.address(), "{}", service_controllers_runtime::report::format::LISTENING);
     tracing::info!(%address, "the webhook is listening");
-    let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server: None };
+    let place = cluster::ClusterLocation {
+        file: args.kubeconfig.clone(),
+        context: connection.context.clone(),
+        server: None,
+    };
     let client = tokio::select! {
-        client = cluster::connect_with(place, Watched::default(), connection.kube_api_content_type) => client?,
+        client = cluster::connect(place, ClientHooks::default(), connection.kube_api_content_type) => client?,
         () = signal.cancelled() => return Ok(()),
     };
     let mut registry = Registry::default();
@@ -89,20 +77,19 @@ pub(super) async fn run(
     let admin = tokio::spawn(admin.serve(admin_state, shutdown.child_token()));
     tokio::spawn(admin_certificate.keep_fresh());
     let webhook = Webhook::new(&Settings { node_ports: args.service_node_port_range, share }, metrics);
-    let watch_options = WatchOptions { pools: true };
     let failures = Arc::default();
     // Start the watches that fill the ledger, the webhook's cache of allocated addresses and ports.
     let (caches, cache_updates) =
-        ledger::watch_cluster(&client, webhook.ledger(), watch_options, watches, failures, shutdown.clone());
+        ledger::watch_cluster(&client, webhook.ledger(), watches, failures, shutdown.clone());
     tokio::spawn(async move {
-        caches.complete.cancelled().await;
+        caches.cancelled().await;
         drop(caches_pending);
     });
     let certificate = certificate_rotator.current();
     let service = &args.webhook_service;
     let (replica, replica_task) = Replica::new(webhook, client.clone(), &service.namespace, &service.name);
     let replica_task = tokio::spawn(replica_task);
-    let certificate_rotation = certificate_rotator.keep(client, certificate_pending, shutdown.clone());
+    let certificate_rotation = certificate_rotator.run(client, certificate_pending, shutdown.clone());
     let serving = server::serve(listener, replica, certificate, signal, shutdown.clone());
     tokio::select! {
         _ = async { tokio::join!(cache_updates, certificate_rotation, serving) } => {}

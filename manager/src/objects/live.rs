@@ -3,7 +3,7 @@
 use kube::Client;
 use service_client::source::{self, Query, Sink};
 pub(crate) use service_client::source::{FetchError, Fetched};
-use service_controllers::explain::Kind;
+use service_controllers_diagnostics::explain::Kind;
 
 /// A [`Query`] and the kind of object that it requests. The kind is stored because a metadata-only response does not include it.
 #[derive(Debug, Clone)]

@@ -7,17 +7,17 @@ use std::{
 
 use service_api::address::Family;
 
-use super::{Options, Settings};
+use super::Settings;
 use crate::{
     config::Backend,
-    conntrack::Front,
+    conntrack::FrontendAddress,
     endpoint::ServiceKey,
     iptables::IptablesSyncer,
     nft::{
         netlink::{Netlink, Notifications},
         run::RunError,
     },
-    sync::{Known, Report, Syncer},
+    sync::{PlanInputs, Report, Syncer},
     track::Touched,
 };
 
@@ -27,54 +27,52 @@ pub(super) enum Dataplane {
 }
 
 impl Dataplane {
-    pub(super) async fn open(settings: &Settings, options: &Options) -> Result<Self, RunError> {
+    pub(super) async fn open(settings: &Settings) -> Result<Self, RunError> {
         let families = &settings.families;
-        let localhost = options.sysctls.route_localnet;
-        Ok(match options.backend {
+        let localhost = settings.sysctls.route_localnet;
+        Ok(match settings.backend {
             Backend::Nftables => {
                 let kernel = Netlink::open()?.for_proxy(settings.proxy_name.as_deref());
                 let notifications = kernel.notifications()?;
                 Self::Nftables {
                     syncer: Box::new(
                         Syncer::new(kernel, families)
-                            .with_layout(options.layout)
-                            .with_nat_order(options.nat_order()),
+                            .with_layout(settings.layout)
+                            .with_nat_order(settings.nat_order()),
                     ),
                     notifications,
                 }
             }
             Backend::Iptables => Self::Iptables(
-                IptablesSyncer::open(families).await?.with_sysctls(localhost, options.sysctls.tcp_be_liberal),
+                IptablesSyncer::open(families)
+                    .await?
+                    .with_sysctls(localhost, settings.sysctls.tcp_be_liberal),
             ),
         })
     }
 
     /// Reads the kernel's rules and builds the first sync. Writes nothing.
-    pub(super) async fn rehearse(
-        known: Known<'_>,
-        settings: &Settings,
-        options: &Options,
-    ) -> Result<(), RunError> {
-        match options.backend {
+    pub(super) async fn rehearse(inputs: PlanInputs<'_>, settings: &Settings) -> Result<(), RunError> {
+        match settings.backend {
             Backend::Nftables => {
                 let kernel = Netlink::open()?.for_proxy(settings.proxy_name.as_deref()).dry_run();
                 let mut syncer = Syncer::new(kernel, &settings.families)
-                    .with_layout(options.layout)
-                    .with_nat_order(options.nat_order());
-                syncer.step(known, Instant::now()).stopped.map_or(Ok(()), Err)
+                    .with_layout(settings.layout)
+                    .with_nat_order(settings.nat_order());
+                syncer.step(inputs, Instant::now()).stopped.map_or(Ok(()), Err)
             }
             Backend::Iptables => {
-                IptablesSyncer::open(&settings.families).await?.rehearse(known).await;
+                IptablesSyncer::open(&settings.families).await?.rehearse(inputs).await;
                 Ok(())
             }
         }
     }
 
     /// Fails if the kernel does not support the rules that these settings need. Writes nothing.
-    pub(super) async fn check_support(&mut self, known: Known<'_>) -> Result<(), RunError> {
+    pub(super) async fn check_support(&mut self, inputs: PlanInputs<'_>) -> Result<(), RunError> {
         match self {
-            Self::Nftables { syncer, .. } => syncer.check_support(known),
-            Self::Iptables(syncer) => syncer.check_support(known).await,
+            Self::Nftables { syncer, .. } => syncer.check_support(inputs),
+            Self::Iptables(syncer) => syncer.check_support(inputs).await,
         }
     }
 
@@ -95,9 +93,9 @@ impl Dataplane {
     }
 
     /// Marks the rules that are affected by a change in the cluster, so that the next sync updates them.
-    pub(super) fn touch(&mut self, touched: &Touched, known: Known<'_>) {
+    pub(super) fn touch(&mut self, touched: &Touched, inputs: PlanInputs<'_>) {
         match self {
-            Self::Nftables { syncer, .. } => syncer.touch(touched, known),
+            Self::Nftables { syncer, .. } => syncer.touch(touched, inputs),
             Self::Iptables(syncer) => syncer.touch(&touched.services),
         }
     }
@@ -129,23 +127,23 @@ impl Dataplane {
     /// The Services whose rules the kernel rejects.
     pub(super) fn rejected(&self) -> BTreeSet<ServiceKey> {
         match self {
-            Self::Nftables { syncer, .. } => syncer.refused().cloned().collect(),
+            Self::Nftables { syncer, .. } => syncer.rejected().cloned().collect(),
             Self::Iptables(syncer) => syncer.rejected().clone(),
         }
     }
 
     /// The UDP frontends of rules that an earlier process, or another program, had left in the kernel.
-    pub(super) fn take_removed_fronts(&mut self) -> Vec<Front> {
+    pub(super) fn take_removed_frontends(&mut self) -> Vec<FrontendAddress> {
         match self {
-            Self::Nftables { syncer, .. } => syncer.take_removed_fronts(),
-            Self::Iptables(syncer) => syncer.take_removed_fronts(),
+            Self::Nftables { syncer, .. } => syncer.take_removed_frontends(),
+            Self::Iptables(syncer) => syncer.take_removed_frontends(),
         }
     }
 
     /// Returns when the next delayed work, such as a retry, is due.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         match self {
-            Self::Nftables { syncer, .. } => syncer.due(),
+            Self::Nftables { syncer, .. } => syncer.next_deadline(),
             Self::Iptables(syncer) => syncer.retry_at(),
         }
     }
@@ -153,15 +151,15 @@ impl Dataplane {
     /// Does the delayed work that is due, such as deleting unused chains.
     pub(super) fn run_overdue_work(&mut self) -> Report {
         match self {
-            Self::Nftables { syncer, .. } => syncer.overdue(Instant::now()),
+            Self::Nftables { syncer, .. } => syncer.run_overdue_work(Instant::now()),
             Self::Iptables(_) => Report::default(),
         }
     }
 
-    pub(super) async fn step(&mut self, known: Known<'_>) -> Report {
+    pub(super) async fn step(&mut self, inputs: PlanInputs<'_>) -> Report {
         match self {
-            Self::Nftables { syncer, .. } => syncer.step(known, Instant::now()),
-            Self::Iptables(syncer) => syncer.sync(known, Instant::now()).await,
+            Self::Nftables { syncer, .. } => syncer.step(inputs, Instant::now()),
+            Self::Iptables(syncer) => syncer.sync(inputs, Instant::now()).await,
         }
     }
 
@@ -189,11 +187,11 @@ impl Dataplane {
     pub(super) async fn finish(&mut self) {
         const GRACE: Duration = Duration::from_secs(1);
         let Self::Nftables { syncer, .. } = self else { return };
-        syncer.overdue(Instant::now() + GRACE);
+        syncer.run_overdue_work(Instant::now() + GRACE);
         // Kernels before 6.2 keep a reference to an unused chain for a moment.
-        if syncer.due().is_some() {
+        if syncer.next_deadline().is_some() {
             tokio::time::sleep(GRACE).await;
-            syncer.overdue(Instant::now() + GRACE);
+            syncer.run_overdue_work(Instant::now() + GRACE);
         }
     }
 
@@ -201,7 +199,7 @@ impl Dataplane {
     pub(super) fn resync(&mut self) {
         match self {
             Self::Nftables { syncer, .. } => {
-                if let Err(error) = syncer.suspect() {
+                if let Err(error) = syncer.resync() {
                     tracing::warn!(%error, "cannot check the rules for external changes");
                 }
             }

@@ -45,10 +45,10 @@ impl Listeners {
         // is left free.
         let serves_health =
             role == Role::Serving || (role == Role::Suspecting && self.metrics.address.is_some());
-        for (server, wanted) in
+        for (server, desired) in
             [(&mut self.health, serves_health), (&mut self.metrics, role == Role::Serving)]
         {
-            if wanted {
+            if desired {
                 start(server, self.hard_fail)?;
             } else {
                 server.stop();

@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, net::IpAddr};
 use service_api::address::Family;
 
 use crate::{
-    health::Wanted,
+    health::DesiredPort,
     plan::{choose, from_outside, of_port},
     track::{NodeInfo, ServiceInfo, Slices},
 };
 
 /// Returns the Service's health check node port, with the number of ready local endpoints.
-pub fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Option<Wanted> {
+pub fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Option<DesiredPort> {
     let port = service.health_port?;
     let endpoints = service.cluster_ips.iter().map(|ip| {
         let family = Family::of(*ip);
@@ -22,7 +22,7 @@ pub fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Option<Wan
             .collect();
         (family, local.len())
     });
-    Some(Wanted { port, endpoints: endpoints.collect() })
+    Some(DesiredPort { port, endpoints: endpoints.collect() })
 }
 
 /// Finds the Service ports that have a `Local` traffic policy but only endpoints on other nodes. Returns the IP family and the policy's

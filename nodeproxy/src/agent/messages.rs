@@ -4,8 +4,8 @@ use prost::Message;
 use service_client::objects::messages::ObjectMeta;
 
 use crate::objects::{
-    CidrSpecWire, DecodedService, DecodedStatus, EndpointWire, NodeSpecWire, NodeStatusWire, NodeWire,
-    ServiceCidrWire, ServiceSpecWire, ServiceWire, SlicePortWire, SliceWire,
+    CidrSpecWire, EndpointWire, NodeSpecWire, NodeStatusWire, NodeWire, ServiceCidrWire, ServiceSpecWire,
+    ServiceStatusWire, ServiceWire, SlicePortWire, SliceWire,
 };
 
 fn meta(metadata: ObjectMeta) -> kube::core::ObjectMeta {
@@ -24,7 +24,7 @@ pub(super) struct Service {
     #[prost(message, required, tag = 2)]
     spec: ServiceSpecWire,
     #[prost(message, required, tag = 3)]
-    status: DecodedStatus,
+    status: ServiceStatusWire,
 }
 
 impl From<Service> for ServiceWire {
@@ -39,7 +39,7 @@ impl From<Service> for ServiceWire {
         for ingress in &mut status.load_balancer.ingress {
             omit_zero(&mut ingress.ip);
         }
-        DecodedService { metadata: meta(metadata), spec, status }.into()
+        Self { metadata: meta(metadata), spec, status }
     }
 }
 

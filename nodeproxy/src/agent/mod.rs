@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     config::{Backend, Mode, NodePortAddresses, RuleSettings},
     health::{BindError, Health, HealthThread, Routes},
-    metrics::Series,
+    metrics::Metrics,
     migrate::DrainSettings,
     nft::{
         model::NatOrder,
@@ -42,7 +42,7 @@ use crate::{
     scheduler::Scheduler,
     sync::Syncer,
     sysctl::Sysctls,
-    track::{Cluster, NodeInfo, Seen},
+    track::{Cluster, NodeInfo, WatchEvent},
 };
 use event_loop::Agent;
 use listeners::Listeners;
@@ -53,6 +53,7 @@ pub(crate) use schedulers::SchedulerProblem;
 
 /// The settings of a proxy.
 #[derive(Debug, Clone)]
+#[allow(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Settings {
     /// The node's name.
     pub node_name: String,
@@ -72,12 +73,6 @@ pub struct Settings {
     pub sync_period: Duration,
     /// The minimum time between two syncs.
     pub min_sync_period: Duration,
-}
-
-/// How a proxy uses the kernel. The default is nftables, with no sysctl changed.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct Options {
     /// The back end that programs the kernel.
     pub backend: Backend,
     /// The kube-proxy mode that this proxy imitates. The mode decides which traffic is blocked.
@@ -105,22 +100,51 @@ pub struct Options {
     pub configuration: Option<serde_json::Value>,
 }
 
-impl Options {
+/// The defaults are nftables and IPv4, with no server and no sysctl changed.
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            node_name: String::new(),
+            proxy_name: None,
+            families: vec![Family::V4],
+            rules: RuleSettings::default(),
+            health: None,
+            metrics: None,
+            bind_hard_fail: false,
+            sync_period: Duration::from_secs(30),
+            min_sync_period: Duration::ZERO,
+            backend: Backend::default(),
+            mode: Mode::default(),
+            layout: RuleLayout::default(),
+            scheduler: Scheduler::default(),
+            node_ip: None,
+            sysctls: Sysctls::default(),
+            probes: None,
+            primary_node_ports: false,
+            ignore_external_ips: false,
+            forward_chain: false,
+            ipvs: DrainSettings::default(),
+            configuration: None,
+        }
+    }
+}
+
+impl Settings {
     pub(crate) const fn nat_order(&self) -> NatOrder {
         if self.forward_chain { NatOrder::BeforeIptables } else { NatOrder::Standard }
     }
 
     /// Creates the empty cache of a proxy with these settings.
-    pub(crate) fn empty_cluster(&self, settings: &Settings) -> Cluster {
-        Cluster::new(&settings.node_name)
-            .for_proxy(settings.proxy_name.clone())
+    pub(crate) fn empty_cluster(&self) -> Cluster {
+        Cluster::new(&self.node_name)
+            .for_proxy(self.proxy_name.clone())
             .with_scheduler(self.scheduler)
             .with_mode(self.mode)
     }
 
     /// The settings that the planner uses on this node.
-    pub(crate) fn rules(&self, configured: &RuleSettings, node: &NodeInfo) -> RuleSettings {
-        let mut rules = configured.clone();
+    pub(crate) fn rules_on(&self, node: &NodeInfo) -> RuleSettings {
+        let mut rules = self.rules.clone();
         if let NodePortAddresses::In(nets) = &mut rules.node_port_addresses
             && self.primary_node_ports
         {
@@ -131,18 +155,18 @@ impl Options {
                     .map(IpNet::from),
             );
         }
-        rules.set_localhost_node_ports(self.sysctls.route_localnet);
+        rules.localhost_node_ports = self.sysctls.route_localnet;
         rules
     }
 
     /// Removes the fields of a Service that the proxy is configured to ignore.
-    pub(crate) fn drop_ignored_fields(&self, mut seen: Seen<ServiceWire>) -> Seen<ServiceWire> {
-        if let Seen::Object(service) = &mut seen
+    pub(crate) fn drop_ignored_fields(&self, mut event: WatchEvent<ServiceWire>) -> WatchEvent<ServiceWire> {
+        if let WatchEvent::Object(service) = &mut event
             && self.ignore_external_ips
         {
             service.spec.external_ips.clear();
         }
-        seen
+        event
     }
 }
 
@@ -172,29 +196,25 @@ pub fn check() -> Result<(), RunError> {
 
 /// Runs until the token is cancelled, and waits while another proxy serves the node. On exit, the proxy leaves its rules in the kernel
 /// unless kube-proxy is running.
-pub async fn run(client: Client, settings: Settings, shutdown: CancellationToken) -> Result<(), AgentError> {
-    run_with(client, settings, Options::default(), Registry::default(), shutdown).await
-}
-
-/// Like [`run`], with options. `/metrics` also serves what `registry` already holds.
-pub async fn run_with(
+///
+/// `/metrics` also serves what `registry` already holds.
+pub async fn run(
     client: Client,
     settings: Settings,
-    options: Options,
     mut registry: Registry,
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
-    let series = Series::new(&mut registry, &settings.families, options.backend);
+    let metrics = Metrics::new(&mut registry, &settings.families, settings.backend);
     let health = Health::for_sync_periods(settings.sync_period, settings.min_sync_period);
     let thread = HealthThread::start().await.map_err(AgentError::Thread)?;
     let routes = Routes::new(
         health.clone(),
         Arc::new(registry.into()),
-        options.backend,
-        options.configuration.as_ref(),
+        settings.backend,
+        settings.configuration.as_ref(),
     );
-    let listeners = Listeners::new(&settings, options.probes, routes, &thread.runtime)?;
-    let mut agent = Agent::new(client, settings, options, health, series, listeners, &thread.runtime).await?;
+    let listeners = Listeners::new(&settings, settings.probes, routes, &thread.runtime)?;
+    let mut agent = Agent::new(client, settings, health, metrics, listeners, &thread.runtime).await?;
     let result = Box::pin(agent.run(&shutdown)).await;
     // Close the ports before dropping the agent, which holds the node's lock. The next proxy that gets the lock then finds the ports free.
     thread.stop().await;
@@ -203,4 +223,4 @@ pub async fn run_with(
 
 // This asserts that the future is `Send`, because callers spawn the proxy on multi-threaded runtimes.
 const _: fn(Client, Settings, CancellationToken) -> Box<dyn Send> =
-    |client, settings, shutdown| Box::new(run(client, settings, shutdown));
+    |client, settings, shutdown| Box::new(run(client, settings, Registry::default(), shutdown));

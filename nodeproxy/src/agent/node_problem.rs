@@ -2,7 +2,7 @@
 
 use service_api::address::Family;
 
-use crate::{config::NodePortAddresses, sync::Known};
+use crate::{config::NodePortAddresses, sync::PlanInputs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NodeProblem {
@@ -21,7 +21,7 @@ pub(super) enum NodeProblem {
 
 impl NodeProblem {
     /// Returns the Node's problem, if any. Call this only after Nodes have been listed.
-    pub(super) fn of(Known { cluster, node, settings }: Known<'_>) -> Option<Self> {
+    pub(super) fn of(PlanInputs { cluster, node, settings }: PlanInputs<'_>) -> Option<Self> {
         if cluster.node().is_none() {
             return Some(Self::NotFound);
         }

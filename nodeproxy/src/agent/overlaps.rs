@@ -3,19 +3,19 @@
 use ipnet::IpNet;
 use service_api::address::Family;
 
-use super::{Options, Settings};
+use super::Settings;
 use crate::{
     config::{Backend, Mode},
-    sync::Known,
+    sync::PlanInputs,
 };
 
 /// Whether the proxy has the rule that drops traffic to the unallocated addresses of the ServiceCIDRs.
-pub(super) fn drops_service_ranges(settings: &Settings, options: &Options) -> bool {
-    options.mode == Mode::Nftables && options.backend == Backend::Nftables && settings.proxy_name.is_none()
+pub(super) fn drops_service_ranges(settings: &Settings) -> bool {
+    settings.mode == Mode::Nftables && settings.backend == Backend::Nftables && settings.proxy_name.is_none()
 }
 
 /// Returns a warning for each ServiceCIDR that overlaps the pod range, and for each that contains an address of the Node.
-pub(super) fn warnings(Known { cluster, node, settings }: Known<'_>) -> Vec<String> {
+pub(super) fn warnings(PlanInputs { cluster, node, settings }: PlanInputs<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     for family in [Family::V4, Family::V6] {
         // `--cluster-cidr` is optional, so the Node's own pod ranges are checked too.
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
     use crate::{
         config::{LocalTraffic, NodeView, RuleSettings},
-        track::{Cluster, Seen},
+        track::{Cluster, WatchEvent},
     };
 
     #[rstest]
@@ -66,14 +66,14 @@ mod tests {
         let mut cluster = Cluster::new("one");
         let cidr =
             json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/12", "fd00:96::/112"]}});
-        cluster.on_cidr(Seen::Object(serde_json::from_value(cidr).unwrap()));
+        cluster.on_cidr(WatchEvent::Object(serde_json::from_value(cidr).unwrap()));
         let mut node = NodeView::default();
         node.info.pod_cidrs.push(pod_cidr.parse().unwrap());
         node.info.addresses.push(address.parse().unwrap());
         let local_traffic = LocalTraffic::ClusterCidrs(vec![cluster_cidr.parse().unwrap()]);
         let settings = RuleSettings { local_traffic, ..RuleSettings::default() };
 
-        let found = warnings(Known { cluster: &cluster, node: &node, settings: &settings });
+        let found = warnings(PlanInputs { cluster: &cluster, node: &node, settings: &settings });
 
         assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
         assert!(expected.is_none_or(|part| found[0].contains(part)), "{found:?}");

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use service_api::address::Family;
 
-use crate::{config::LocalTraffic, endpoint::ServiceKey, sync::Known};
+use crate::{config::LocalTraffic, endpoint::ServiceKey, sync::PlanInputs};
 
 /// Why traffic from the node's pods is not recognized.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,12 +20,12 @@ pub(super) enum Mismatch {
 
 /// Compares `--cluster-cidr` with the Node's pod CIDRs and with the local endpoints of the Service `key`, in one IP family. Returns the
 /// first mismatch.
-pub(super) fn check(known: Known<'_>, key: &ServiceKey, family: Family) -> Option<Mismatch> {
-    known.cluster.service(key)?.cluster_ip(family)?;
-    if !matches!(known.settings.local_traffic, LocalTraffic::Unknown | LocalTraffic::ClusterCidrs(_)) {
+pub(super) fn check(inputs: PlanInputs<'_>, key: &ServiceKey, family: Family) -> Option<Mismatch> {
+    inputs.cluster.service(key)?.cluster_ip(family)?;
+    if !matches!(inputs.settings.local_traffic, LocalTraffic::Unknown | LocalTraffic::ClusterCidrs(_)) {
         return None;
     }
-    let (nets, node) = (known.node.pod_nets(known.settings, family), known.node);
+    let (nets, node) = (inputs.node.pod_nets(inputs.settings, family), inputs.node);
     if nets.is_empty() {
         return Some(Mismatch::NoRange(family));
     }
@@ -33,7 +33,7 @@ pub(super) fn check(known: Known<'_>, key: &ServiceKey, family: Family) -> Optio
     if let Some(cidr) = pod_cidrs.find(|cidr| !nets.iter().any(|net| net.contains(*cidr))) {
         return Some(Mismatch::PodCidr(*cidr));
     }
-    let slices = known.cluster.slices(key)?.values().filter(|slice| slice.family == family);
+    let slices = inputs.cluster.slices(key)?.values().filter(|slice| slice.family == family);
     let mut local = slices
         .flat_map(|slice| &slice.endpoints)
         .filter(|endpoint| endpoint.local)

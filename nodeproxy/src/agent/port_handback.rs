@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::local;
-use crate::{endpoint::ServiceKey, health::HealthPorts, sync::Known};
+use crate::{endpoint::ServiceKey, health::HealthPorts, sync::PlanInputs};
 
 /// How long kube-proxy may take to sync, in addition to the minimum sync period.
 const SYNC_ALLOWANCE: Duration = Duration::from_secs(2);
@@ -47,17 +47,18 @@ impl PortHandback {
     }
 
     /// Once kube-proxy has had time to bind the ports, reopens the ports that are still free.
-    pub(super) async fn reopen(&mut self, ports: &mut HealthPorts, known: Known<'_>) {
+    pub(super) async fn reopen(&mut self, ports: &mut HealthPorts, inputs: PlanInputs<'_>) {
         if self.reopen_at.take_if(|at| *at <= Instant::now()).is_none() {
             return;
         }
         for key in std::mem::take(&mut self.closed) {
-            let wanted = known
+            let desired = inputs
                 .cluster
                 .service(&key)
-                .and_then(|service| local::health_port(service, known.cluster.slices(&key)));
+                .and_then(|service| local::health_port(service, inputs.cluster.slices(&key)));
             // A bind error can be ignored: it means that kube-proxy has the port.
-            let _ = ports.set(&key, wanted, |family| known.node.node_port_ips(known.settings, family)).await;
+            let _ =
+                ports.set(&key, desired, |family| inputs.node.node_port_ips(inputs.settings, family)).await;
         }
         ports.forget_failures();
     }

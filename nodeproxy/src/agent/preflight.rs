@@ -18,7 +18,7 @@ use kube::{
 };
 use serde::de::DeserializeOwned;
 
-use super::{Options, Settings, backend::Dataplane, node_problem::NodeProblem, overlaps};
+use super::{Settings, backend::Dataplane, node_problem::NodeProblem, overlaps};
 use crate::{
     addresses,
     config::NodeView,
@@ -26,8 +26,8 @@ use crate::{
     migrate::{self, Replacement},
     nft::run::RunError,
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
-    sync::Known,
-    track::{Cluster, Seen},
+    sync::PlanInputs,
+    track::{Cluster, WatchEvent},
 };
 
 /// The timeout for listing one kind of object and checking the permission to watch that kind.
@@ -35,7 +35,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the proxy would not work.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PreflightError {
     /// The kernel or the back end's programs do not support the rules.
     #[error(transparent)]
@@ -80,14 +79,10 @@ pub enum PreflightError {
 ///
 /// Returns warnings about individual features that would not work, even though the proxy itself would run. Another proxy may serve the node
 /// during the check.
-pub async fn preflight(
-    client: &Client,
-    settings: &Settings,
-    options: &Options,
-) -> Result<BTreeSet<String>, PreflightError> {
+pub async fn preflight(client: &Client, settings: &Settings) -> Result<BTreeSet<String>, PreflightError> {
     let mut warnings = BTreeSet::new();
     for (address, flag, is_required) in [
-        (options.probes, "probe-bind-address", true),
+        (settings.probes, "probe-bind-address", true),
         (settings.health, "healthz-bind-address", settings.bind_hard_fail),
         (settings.metrics, "metrics-bind-address", settings.bind_hard_fail),
     ] {
@@ -100,77 +95,65 @@ pub async fn preflight(
     for (other, flag) in
         [(settings.health, "healthz-bind-address"), (settings.metrics, "metrics-bind-address")]
     {
-        if let Some((address, other)) = options.probes.zip(other)
+        if let Some((address, other)) = settings.probes.zip(other)
             && addresses_conflict(address, other)
         {
             return Err(PreflightError::SharedPort { address, flag });
         }
     }
-    let mut dataplane = Dataplane::open(settings, options).await?;
-    let cluster = read_cluster(client, settings, options).await?;
-    let node = node_view(&cluster, settings, options)?;
-    let rules = options.rules(&settings.rules, &node.info);
-    let known = Known { cluster: &cluster, node: &node, settings: &rules };
-    dataplane.check_support(known).await?;
+    let mut dataplane = Dataplane::open(settings).await?;
+    let cluster = read_cluster(client, settings).await?;
+    let node = node_view(&cluster, settings)?;
+    let rules = settings.rules_on(&node.info);
+    let inputs = PlanInputs { cluster: &cluster, node: &node, settings: &rules };
+    dataplane.check_support(inputs).await?;
     // The remaining problems depend on the node that the check happens to run on. They must not stop an upgrade, so they are only warnings.
-    warnings.extend(NodeProblem::of(known).map(|problem| problem.to_string()));
+    warnings.extend(NodeProblem::of(inputs).map(|problem| problem.to_string()));
     warnings.extend(dataplane.warnings());
-    warnings.extend(node_warnings(known, settings, options).await);
-    let closed = closed_addresses(known, settings, options).await;
+    warnings.extend(node_warnings(inputs, settings).await);
+    let closed = closed_addresses(inputs, settings).await;
     warnings.extend(closed.map(|addresses| format!("{} ({addresses})", migrate::CLOSED_ADDRESSES)));
     Ok(warnings)
 }
 
-pub(super) fn node_view(
-    cluster: &Cluster,
-    settings: &Settings,
-    options: &Options,
-) -> Result<NodeView, PreflightError> {
+pub(super) fn node_view(cluster: &Cluster, settings: &Settings) -> Result<NodeView, PreflightError> {
     let mut info =
         cluster.node().cloned().ok_or_else(|| PreflightError::NoNode(settings.node_name.clone()))?;
-    info.addresses.splice(0..0, options.node_ip);
+    info.addresses.splice(0..0, settings.node_ip);
     Ok(NodeView { info, interfaces: addresses::of_interfaces().unwrap_or_default() })
 }
 
 /// Returns warnings about individual features that will not work on this node, even though the proxy itself runs.
-pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options: &Options) -> Vec<String> {
+pub(super) async fn node_warnings(inputs: PlanInputs<'_>, settings: &Settings) -> Vec<String> {
     let mut warnings = Vec::from_iter(conntrack::load_module());
-    if overlaps::drops_service_ranges(settings, options) {
-        warnings.extend(overlaps::warnings(known));
+    if overlaps::drops_service_ranges(settings) {
+        warnings.extend(overlaps::warnings(inputs));
     }
-    if let Some(replacement) = replacement(known, settings, options) {
+    if let Some(replacement) = replacement(inputs, settings) {
         warnings.extend(replacement.warnings().await);
     }
     warnings
 }
 
 /// Describes how this proxy replaces kube-proxy. Returns `None` for a proxy with `--service-proxy-name`, which runs alongside kube-proxy.
-pub(super) fn replacement<'a>(
-    known: Known<'a>,
-    settings: &'a Settings,
-    options: &'a Options,
-) -> Option<Replacement<'a>> {
+pub(super) fn replacement<'a>(inputs: PlanInputs<'a>, settings: &'a Settings) -> Option<Replacement<'a>> {
     settings.proxy_name.is_none().then_some(Replacement {
-        known,
+        inputs,
         families: &settings.families,
-        backend: options.backend,
-        sysctls: &options.sysctls,
-        drain: &options.ipvs,
-        writes_forward_chain: options.forward_chain,
-        opens_health_ports: options.forward_chain,
+        backend: settings.backend,
+        sysctls: &settings.sysctls,
+        drain: &settings.ipvs,
+        writes_forward_chain: settings.forward_chain,
+        opens_health_ports: settings.forward_chain,
     })
 }
 
 /// Returns the addresses on which node ports stop working when this proxy takes over from kube-proxy.
-pub(super) async fn closed_addresses(
-    known: Known<'_>,
-    settings: &Settings,
-    options: &Options,
-) -> Option<String> {
+pub(super) async fn closed_addresses(inputs: PlanInputs<'_>, settings: &Settings) -> Option<String> {
     if settings.proxy_name.is_some() {
         return None;
     }
-    migrate::closed_addresses(&settings.families, known, options.sysctls.route_localnet).await
+    migrate::closed_addresses(&settings.families, inputs, settings.sysctls.route_localnet).await
 }
 
 /// Whether two listen addresses conflict. An unspecified address stands for all addresses of both families.
@@ -192,25 +175,21 @@ fn check_address(address: SocketAddr, flag: &'static str) -> Result<(), Prefligh
 }
 
 /// Reads the Services, the Node and, if the rules use them, the ServiceCIDRs. The Services determine which IP families must work.
-async fn read_cluster(
-    client: &Client,
-    settings: &Settings,
-    options: &Options,
-) -> Result<Cluster, PreflightError> {
-    let mut cluster = options.empty_cluster(settings);
+async fn read_cluster(client: &Client, settings: &Settings) -> Result<Cluster, PreflightError> {
+    let mut cluster = settings.empty_cluster();
     for service in list_and_watch::<ServiceWire>(client, ListParams::default().match_any()).await? {
-        cluster.on_service(options.drop_ignored_fields(Seen::Object(service)));
+        cluster.on_service(settings.drop_ignored_fields(WatchEvent::Object(service)));
     }
     list_and_watch::<SliceWire>(client, ListParams::default().limit(1)).await?;
     let own_node = ListParams::default().fields(&format!("metadata.name={}", settings.node_name));
     for node in list_and_watch::<NodeWire>(client, own_node).await? {
-        cluster.on_node(Seen::Object(node));
+        cluster.on_node(WatchEvent::Object(node));
     }
-    if overlaps::drops_service_ranges(settings, options) {
+    if overlaps::drops_service_ranges(settings) {
         // The proxy also runs without ServiceCIDRs, in which case it does not drop traffic to unallocated cluster IPs.
         let cidrs = list_and_watch::<ServiceCidrWire>(client, ListParams::default()).await;
         for cidr in cidrs.unwrap_or_default() {
-            cluster.on_cidr(Seen::Object(cidr));
+            cluster.on_cidr(WatchEvent::Object(cidr));
         }
     }
     Ok(cluster)

@@ -8,12 +8,12 @@ use kube::Client;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::{
-    Options, Settings,
+    Settings,
     backend::Dataplane,
     preflight::{PreflightError, node_view},
     watches::{Input, Synced, watches},
 };
-use crate::{sync::Known, track::Cluster};
+use crate::{sync::PlanInputs, track::Cluster};
 
 /// Extra memory to allocate, because a serving proxy also needs memory for its other threads, its servers and its metrics.
 const RESERVE: usize = 4 << 20;
@@ -22,27 +22,25 @@ const LIST_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Loads the cluster and the node's rules, and builds the first sync. This takes as much memory as starting the proxy, so a process that
 /// already serves the node must not call this function.
-pub async fn rehearse(client: &Client, settings: &Settings, options: &Options) -> Result<(), PreflightError> {
+pub async fn rehearse(client: &Client, settings: &Settings) -> Result<(), PreflightError> {
     tracing::info!("building the rules without writing them; if the log ends here, raise the memory limit");
     // The reserve is filled with ones, because pages of zeros would never become resident.
     let _reserve = black_box(vec![1_u8; RESERVE]);
-    let cluster =
-        tokio::time::timeout(LIST_TIMEOUT, load(client, settings, options)).await.map_err(|_| {
-            PreflightError::Api {
-                resource: "services and endpointslices".to_owned(),
-                cause: format!("the lists were not complete within {} s", LIST_TIMEOUT.as_secs()),
-            }
-        })?;
-    let node = node_view(&cluster, settings, options)?;
-    let rules = options.rules(&settings.rules, &node.info);
-    Dataplane::rehearse(Known { cluster: &cluster, node: &node, settings: &rules }, settings, options)
-        .await?;
+    let cluster = tokio::time::timeout(LIST_TIMEOUT, load(client, settings)).await.map_err(|_| {
+        PreflightError::Api {
+            resource: "services and endpointslices".to_owned(),
+            cause: format!("the lists were not complete within {} s", LIST_TIMEOUT.as_secs()),
+        }
+    })?;
+    let node = node_view(&cluster, settings)?;
+    let rules = settings.rules_on(&node.info);
+    Dataplane::rehearse(PlanInputs { cluster: &cluster, node: &node, settings: &rules }, settings).await?;
     tracing::info!(services = cluster.services().count(), "built the rules");
     Ok(())
 }
 
-async fn load(client: &Client, settings: &Settings, options: &Options) -> Cluster {
-    let mut cluster = options.empty_cluster(settings);
+async fn load(client: &Client, settings: &Settings) -> Cluster {
+    let mut cluster = settings.empty_cluster();
     let mut inputs = pin!(watches(client, settings, Gauge::default()));
     let mut synced = Synced::default();
     while !synced.complete()
@@ -50,10 +48,10 @@ async fn load(client: &Client, settings: &Settings, options: &Options) -> Cluste
     {
         synced.record(&input);
         match input {
-            Input::Service(seen) => drop(cluster.on_service(options.drop_ignored_fields(seen))),
-            Input::Slice(seen) => drop(cluster.on_slice(seen)),
-            Input::Node(seen) => drop(cluster.on_node(seen)),
-            Input::Cidr(seen) => drop(cluster.on_cidr(seen)),
+            Input::Service(event) => drop(cluster.on_service(settings.drop_ignored_fields(event))),
+            Input::Slice(event) => drop(cluster.on_slice(event)),
+            Input::Node(event) => drop(cluster.on_node(event)),
+            Input::Cidr(event) => drop(cluster.on_cidr(event)),
             Input::NoCidrs { .. } => {}
         }
     }

@@ -26,7 +26,7 @@ use crate::{
     endpoint::ServiceKey,
     metrics::Metrics,
     names,
-    sync::{Known, Report},
+    sync::{PlanInputs, Report},
     track::Cluster,
 };
 
@@ -89,10 +89,10 @@ impl Reporter {
     }
 
     /// Logs once for each family if a Service shows that the pod range is wrong.
-    pub(super) fn check_pod_ranges(&mut self, known: Known<'_>, key: &ServiceKey, families: &[Family]) {
+    pub(super) fn check_pod_ranges(&mut self, inputs: PlanInputs<'_>, key: &ServiceKey, families: &[Family]) {
         for &family in families {
             if !self.families_with_wrong_pod_range.contains(&family)
-                && let Some(mismatch) = pod_ranges::check(known, key, family)
+                && let Some(mismatch) = pod_ranges::check(inputs, key, family)
             {
                 self.families_with_wrong_pod_range.push(family);
                 tracing::warn!(
@@ -113,23 +113,23 @@ impl Reporter {
         has_synced_before: bool,
     ) {
         self.rejected.retain(|key| rejected.contains(key));
-        self.metrics.refused.set(i64::try_from(rejected.len()).unwrap_or(0));
+        self.metrics.rejected.set(i64::try_from(rejected.len()).unwrap_or(0));
         let as_u64 = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         self.metrics.transactions.inc_by(as_u64(report.transactions));
         self.metrics.steps.inc_by(as_u64(report.steps));
-        let repair_count = report.put_right;
-        self.metrics.put_right.inc_by(as_u64(repair_count));
+        let repair_count = report.repairs;
+        self.metrics.repairs.inc_by(as_u64(repair_count));
         if has_synced_before {
             self.repairs += repair_count;
         }
         if let Some(error) = &report.stopped {
-            self.metrics.failed(error.category());
+            self.metrics.record_failure(error.category());
             if !std::mem::replace(&mut self.is_sync_failing, true) {
                 tracing::warn!(%error, "failed to sync the rules; retrying");
             }
         }
-        for (key, error) in &report.refused {
-            self.metrics.failed(error.category());
+        for (key, error) in &report.rejected {
+            self.metrics.record_failure(error.category());
             if self.rejected.insert(key.clone()) {
                 tracing::warn!(service = %key, %error, "failed to program a Service; retrying");
                 self.emit_event(cluster, key, "FailedToProgramService", "Sync", error.to_string());

@@ -19,7 +19,7 @@ use service_client::{
     watch::{
         guard::Observer,
         health::WatchHealth,
-        stream::{Selectors, WatchEvent, events},
+        stream::{Selectors, WatchEvent as StreamEvent, events},
     },
 };
 
@@ -29,18 +29,19 @@ use tokio_util::sync::CancellationToken;
 use super::{Settings, messages};
 use crate::{
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
-    track::{HEADLESS_LABEL, PROXY_NAME_LABEL, Seen},
+    track::{HEADLESS_LABEL, PROXY_NAME_LABEL, WatchEvent},
 };
 
 const TRIGGER_TIME_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// An input of the event loop.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "most inputs are the large ones, and none is stored")]
 pub(super) enum Input {
-    Service(Seen<ServiceWire>),
-    Slice(Seen<SliceWire>),
-    Node(Seen<NodeWire>),
-    Cidr(Seen<ServiceCidrWire>),
+    Service(WatchEvent<ServiceWire>),
+    Slice(WatchEvent<SliceWire>),
+    Node(WatchEvent<NodeWire>),
+    Cidr(WatchEvent<ServiceCidrWire>),
     /// ServiceCIDRs could not be listed. They are optional, so the failure must not delay the first sync for long.
     NoCidrs {
         /// Whether the cause is permanent: ServiceCIDRs are not served, not permitted or not needed.
@@ -61,10 +62,10 @@ pub(super) struct Synced {
 impl Synced {
     pub(super) const fn record(&mut self, input: &Input) {
         match input {
-            Input::Service(seen) => self.services |= is_list_end(seen),
-            Input::Slice(seen) => self.slices |= is_list_end(seen),
-            Input::Node(seen) => self.node |= is_list_end(seen),
-            Input::Cidr(seen) => self.cidrs |= is_list_end(seen),
+            Input::Service(event) => self.services |= is_list_end(event),
+            Input::Slice(event) => self.slices |= is_list_end(event),
+            Input::Node(event) => self.node |= is_list_end(event),
+            Input::Cidr(event) => self.cidrs |= is_list_end(event),
             Input::NoCidrs { is_permanent } => self.cidrs |= *is_permanent || self.services,
         }
     }
@@ -76,13 +77,13 @@ impl Synced {
 }
 
 /// Whether the event marks the end of a list.
-const fn is_list_end<K>(seen: &Seen<K>) -> bool {
-    matches!(seen, Seen::ListEnds)
+const fn is_list_end<K>(event: &WatchEvent<K>) -> bool {
+    matches!(event, WatchEvent::ListEnded)
 }
 
 /// Returns the time of the pod or Service change that triggered a slice's update, from the slice's annotation.
-pub(super) fn trigger_time(seen: &Seen<SliceWire>) -> Option<Timestamp> {
-    let Seen::Object(slice) = seen else { return None };
+pub(super) fn trigger_time(event: &WatchEvent<SliceWire>) -> Option<Timestamp> {
+    let WatchEvent::Object(slice) = event else { return None };
     slice.metadata.annotations.as_ref()?.get(TRIGGER_TIME_ANNOTATION)?.parse().ok()
 }
 
@@ -143,9 +144,9 @@ impl Monitor {
         self: &Arc<Self>,
         client: &Client,
         selectors: Selectors,
-        wrap: fn(Seen<K>) -> Input,
+        wrap: fn(WatchEvent<K>) -> Input,
     ) -> BoxStream<'static, Input> {
-        let guard = self.health.guard_of::<K>(self.clone());
+        let guard = self.health.guard(K::KIND, self.clone());
         events::<Lenient<K>>(client.clone(), guard, selectors)
             .filter_map(move |event| ready(convert_event(event).map(wrap)))
             .boxed()
@@ -161,17 +162,13 @@ impl Monitor {
 }
 
 impl Observer for Monitor {
-    fn answered(&self, _: ObjectKind) {}
-
-    fn listed(&self, _: ObjectKind) {}
-
-    fn works(&self, _: ObjectKind) {
+    fn on_healthy(&self, _: ObjectKind) {
         self.update_failure_count();
     }
 
-    fn failed(&self, kind: ObjectKind, error: &WatchError, _: Duration) {
+    fn on_failure(&self, kind: ObjectKind, error: &WatchError, _: Duration) {
         match (kind, error) {
-            (ObjectKind::Services, WatchError::Refused(RequestError::Rejected { code: 400, .. }))
+            (ObjectKind::Services, WatchError::Request(RequestError::Rejected { code: 400, .. }))
                 if !self.selector_rejected.is_cancelled() =>
             {
                 return self.selector_rejected.cancel();
@@ -187,34 +184,34 @@ impl Observer for Monitor {
             return;
         };
         let cause = Cause::of_watch(error);
-        let failures_before_warning = cause.worth_telling();
+        let failures_before_warning = cause.warning_threshold();
         let is_transient =
-            cause.is_usual() || (failures_before_warning > 1 && failure.duration < TRANSIENT_LIMIT);
-        let message = cause.words().trouble;
+            cause.is_routine() || (failures_before_warning > 1 && failure.duration < TRANSIENT_LIMIT);
+        let message = cause.messages().problem;
         if !is_transient && self.logged.lock().insert(cause.clone()) {
-            tracing::warn!(kind = kind.resource(), lacks = cause.lacks(), %error, "{}", message);
+            tracing::warn!(kind = kind.resource(), lacks = cause.missing_permission(), %error, "{}", message);
         } else {
             tracing::debug!(kind = kind.resource(), %error, "{}", message);
         }
     }
 }
 
-fn convert_event<K: Watched + Resource + Default>(event: WatchEvent<Lenient<K>>) -> Option<Seen<K>> {
+fn convert_event<K: Watched + Resource + Default>(event: StreamEvent<Lenient<K>>) -> Option<WatchEvent<K>> {
     match event {
-        WatchEvent::ListBegins => Some(Seen::ListBegins),
-        WatchEvent::ListEnds => Some(Seen::ListEnds),
+        StreamEvent::ListBegins => Some(WatchEvent::ListStarted),
+        StreamEvent::ListEnds => Some(WatchEvent::ListEnded),
         // The API server was restored from a backup. The relist that follows is enough, because the proxy ignores resource versions.
-        WatchEvent::Restored => None,
-        WatchEvent::Seen(object) => match object.read {
-            Read::Whole(whole) => Some(Seen::Object(*whole)),
-            Read::Partial(_) | Read::Unreadable(_) => None,
+        StreamEvent::Restored => None,
+        StreamEvent::Seen(object) => match object.read {
+            Read::Whole(whole) => Some(WatchEvent::Object(*whole)),
+            Read::Unreadable(_) => None,
         },
-        WatchEvent::Gone(Lenient { read: Read::Whole(whole), .. }) => Some(Seen::Gone(*whole)),
-        WatchEvent::Gone(object) => {
-            let (identity, mut gone) = (object.identity(), K::default());
-            gone.meta_mut().name = Some(identity.name);
-            gone.meta_mut().namespace = Some(identity.namespace);
-            Some(Seen::Gone(gone))
+        StreamEvent::Gone(Lenient { read: Read::Whole(whole), .. }) => Some(WatchEvent::Deleted(*whole)),
+        StreamEvent::Gone(object) => {
+            let (identity, mut deleted) = (object.identity(), K::default());
+            deleted.meta_mut().name = Some(identity.name);
+            deleted.meta_mut().namespace = Some(identity.namespace);
+            Some(WatchEvent::Deleted(deleted))
         }
     }
 }

@@ -4,7 +4,6 @@
 //! This module has the pure logic that decides which entries are stale, and a thread that finds and deletes them outside the sync path. It
 //! touches only UDP entries whose destination belongs to a Service.
 
-mod compat;
 mod netlink;
 mod services;
 mod worker;
@@ -21,7 +20,7 @@ pub use worker::Cleaner;
 
 use crate::{
     config::Mode,
-    endpoint::{Place, Protocol},
+    endpoint::{EndpointAddress, Protocol},
     nft::model::Key,
     plan::of_port,
     track::{ServiceInfo, Slices},
@@ -36,16 +35,16 @@ pub(crate) fn load_module() -> Option<String> {
     ))
 }
 
-/// A UDP frontend of a Service: the destination to which clients send.
+/// The destination to which the clients of a Service send, without its protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Front {
+pub enum FrontendAddress {
     /// An address and a port.
     Address(IpAddr, u16),
     /// A node port in an IP family.
     NodePort(Family, u16),
 }
 
-impl Front {
+impl FrontendAddress {
     /// Converts the key of an element in a family's nftables table to a frontend. Returns `None` unless the key describes a UDP frontend.
     pub(crate) const fn of(key: Key, family: Family) -> Option<Self> {
         match key {
@@ -62,29 +61,24 @@ impl Front {
 }
 
 /// The serving endpoints of each frontend. In this module, a ready endpoint always counts as serving.
-pub type Fronts = BTreeMap<Front, BTreeSet<Place>>;
+pub type UdpFrontends = BTreeMap<FrontendAddress, BTreeSet<EndpointAddress>>;
 
 /// The addresses of a conntrack entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Flow {
+pub(crate) struct Flow {
     /// The original destination of the client's packets.
-    pub destination: Place,
+    pub(crate) destination: EndpointAddress,
     /// The source of the replies, which is the endpoint after DNAT.
-    pub answers: Place,
+    pub(crate) reply_source: EndpointAddress,
 }
 
 /// Returns the UDP frontends of a Service with their serving endpoints. Traffic policies are ignored, so a change of policy does not affect
 /// existing flows, just as with TCP.
-pub fn fronts(service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
-    fronts_in_mode(Mode::Nftables, service, slices)
-}
-
-/// [`fronts`] for any mode.
 ///
 /// In mode `ipvs`, a `Local` policy sends flows to other nodes while this node has no endpoint. The replies from another node do not reach
 /// an external client. So once this node has an endpoint again, the flows must move to the local endpoint, as they do with IPVS.
-fn fronts_in_mode(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
-    let mut fronts = Fronts::new();
+fn frontends(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> UdpFrontends {
+    let mut frontends = UdpFrontends::new();
     for port in service.ports.iter().filter(|port| port.protocol == Protocol::Udp) {
         for ip in &service.cluster_ips {
             let family = Family::of(*ip);
@@ -92,39 +86,44 @@ fn fronts_in_mode(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) ->
             serving.retain(|_, endpoint| endpoint.keeps_flows());
             let prefers_local =
                 mode == Mode::Ipvs && serving.values().any(|endpoint| endpoint.local && endpoint.is_usable());
-            let endpoints_for_policy = |is_local: bool| -> BTreeSet<Place> {
+            let endpoints_for_policy = |is_local: bool| -> BTreeSet<EndpointAddress> {
                 let only_local = is_local && prefers_local;
                 serving
                     .iter()
                     .filter(|(_, endpoint)| endpoint.local || !only_local)
-                    .map(|(place, _)| *place)
+                    .map(|(address, _)| *address)
                     .collect()
             };
             let external_addresses = service.external_ips.iter().chain(&service.vips);
             for ip in external_addresses.filter(|ip| Family::of(**ip) == family) {
-                fronts.insert(Front::Address(*ip, port.port), endpoints_for_policy(service.external_local));
+                frontends.insert(
+                    FrontendAddress::Address(*ip, port.port),
+                    endpoints_for_policy(service.external_local),
+                );
             }
             if let Some(node_port) = port.node_port {
-                fronts
-                    .insert(Front::NodePort(family, node_port), endpoints_for_policy(service.external_local));
+                frontends.insert(
+                    FrontendAddress::NodePort(family, node_port),
+                    endpoints_for_policy(service.external_local),
+                );
             }
-            fronts.insert(Front::Address(*ip, port.port), endpoints_for_policy(service.internal_local));
+            frontends.insert(
+                FrontendAddress::Address(*ip, port.port),
+                endpoints_for_policy(service.internal_local),
+            );
         }
     }
-    fronts
+    frontends
 }
 
-/// Whether a flow is addressed to a frontend, but is routed to none of that frontend's serving endpoints. `local` has the node's addresses.
-pub fn is_stale(flow: &Flow, fronts: &Fronts, local: &BTreeSet<IpAddr>) -> bool {
-    is_stale_if(flow, fronts, |ip| local.contains(&ip))
-}
-
-/// Like [`is_stale`], but `is_local` decides whether an address belongs to the node. `is_local` is called only when needed.
-fn is_stale_if(flow: &Flow, fronts: &Fronts, is_local: impl FnOnce(IpAddr) -> bool) -> bool {
+/// Whether a flow is addressed to a frontend, but is routed to none of that frontend's serving endpoints. `is_local` decides whether an
+/// address belongs to the node, and is called only when needed.
+fn is_stale(flow: &Flow, frontends: &UdpFrontends, is_local: impl FnOnce(IpAddr) -> bool) -> bool {
     let to = flow.destination;
-    let is_endpoint_gone = |front| fronts.get(&front).map(|serving| !serving.contains(&flow.answers));
-    is_endpoint_gone(Front::Address(to.ip, to.port)).unwrap_or_else(|| {
-        is_endpoint_gone(Front::NodePort(to.family(), to.port)) == Some(true) && is_local(to.ip)
+    let is_endpoint_gone =
+        |frontend| frontends.get(&frontend).map(|serving| !serving.contains(&flow.reply_source));
+    is_endpoint_gone(FrontendAddress::Address(to.ip, to.port)).unwrap_or_else(|| {
+        is_endpoint_gone(FrontendAddress::NodePort(to.family(), to.port)) == Some(true) && is_local(to.ip)
     })
 }
 
@@ -134,15 +133,15 @@ mod tests {
 
     use super::*;
 
-    fn place(text: &str) -> Place {
+    fn address(text: &str) -> EndpointAddress {
         let (ip, port) = text.rsplit_once(':').unwrap();
-        Place { ip: ip.parse().unwrap(), port: port.parse().unwrap() }
+        EndpointAddress { ip: ip.parse().unwrap(), port: port.parse().unwrap() }
     }
 
-    fn dns_fronts(places: &[&str]) -> Fronts {
-        let places: BTreeSet<_> = places.iter().map(|text| place(text)).collect();
-        let address = Front::Address("10.96.0.10".parse().unwrap(), 53);
-        [(address, places.clone()), (Front::NodePort(Family::V4, 30053), places)].into()
+    fn dns_frontends(addresses: &[&str]) -> UdpFrontends {
+        let addresses: BTreeSet<_> = addresses.iter().map(|text| address(text)).collect();
+        let address = FrontendAddress::Address("10.96.0.10".parse().unwrap(), 53);
+        [(address, addresses.clone()), (FrontendAddress::NodePort(Family::V4, 30053), addresses)].into()
     }
 
     #[rstest]
@@ -156,8 +155,8 @@ mod tests {
         #[case] reply_source: &str,
         #[case] stale: bool,
     ) {
-        let flow = Flow { destination: place(to), answers: place(reply_source) };
-        let local = ["192.0.2.1".parse().unwrap()].into();
-        assert_eq!(is_stale(&flow, &dns_fronts(&["10.1.0.1:53"]), &local), stale);
+        let flow = Flow { destination: address(to), reply_source: address(reply_source) };
+        let local: [IpAddr; 1] = ["192.0.2.1".parse().unwrap()];
+        assert_eq!(is_stale(&flow, &dns_frontends(&["10.1.0.1:53"]), |ip| local.contains(&ip)), stale);
     }
 }

@@ -11,7 +11,7 @@ use service_api::address::Family;
 
 use super::Flow;
 use crate::{
-    endpoint::{Place, Protocol},
+    endpoint::{EndpointAddress, Protocol},
     nft::wire::{Socket, SocketError, family_number, message, of_family},
 };
 
@@ -80,8 +80,8 @@ impl Conntrack {
                 });
             }
             match self.0.transact(&buffer) {
-                Err(SocketError::Refused { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-                }
+                Err(SocketError::Rejected { source, .. })
+                    if source.kind() == std::io::ErrorKind::NotFound => {}
                 done => done?,
             }
         }
@@ -99,20 +99,20 @@ fn udp_entry(body: &[u8]) -> Option<TrackedFlow> {
     let (destination, _) = destination_and_source(&original)?;
     let (_, reply_source) = destination_and_source(&attrs.get_tuple_reply().ok()?)?;
     Some(TrackedFlow {
-        flow: Flow { destination, answers: reply_source },
+        flow: Flow { destination, reply_source },
         original: find_attr(raw_attrs, TUPLE_ORIGINAL)?.to_vec(),
         zone: find_attr(raw_attrs, ZONE).map(<[u8]>::to_vec),
     })
 }
 
 /// Returns the destination and the source of a tuple.
-fn destination_and_source(tuple: &IterableTupleAttrs<'_>) -> Option<(Place, Place)> {
+fn destination_and_source(tuple: &IterableTupleAttrs<'_>) -> Option<(EndpointAddress, EndpointAddress)> {
     let (ip, ports) = (tuple.get_tuple_ip().ok()?, tuple.get_tuple_proto().ok()?);
     let v4 = |of: Result<std::net::Ipv4Addr, _>| of.ok().map(IpAddr::V4);
     let v6 = |of: Result<std::net::Ipv6Addr, _>| of.ok().map(IpAddr::V6);
     let to = v4(ip.get_ip_v4_dst()).or_else(|| v6(ip.get_ip_v6_dst()))?;
     let from = v4(ip.get_ip_v4_src()).or_else(|| v6(ip.get_ip_v6_src()))?;
-    let to = Place { ip: to, port: ports.get_proto_dst_port().ok()? };
-    let from = Place { ip: from, port: ports.get_proto_src_port().ok()? };
+    let to = EndpointAddress { ip: to, port: ports.get_proto_dst_port().ok()? };
+    let from = EndpointAddress { ip: from, port: ports.get_proto_src_port().ok()? };
     Some((to, from))
 }

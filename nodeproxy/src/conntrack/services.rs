@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use service_api::address::Family;
 
-use super::{Front, Fronts, fronts_in_mode};
+use super::{FrontendAddress, UdpFrontends, frontends};
 use crate::{
     config::Mode,
-    endpoint::{Place, Protocol, ServiceKey},
+    endpoint::{EndpointAddress, Protocol, ServiceKey},
     plan::outcome_from_outside,
     rank::Rank,
     track::{ServiceInfo, Slices},
@@ -16,17 +16,19 @@ use crate::{
 /// The Services that claim one frontend, each with its serving endpoints. A Service claims a frontend by listing its address and port.
 ///
 /// The first entry owns the frontend. The order is the same as in the packet rules.
-type Claims = BTreeMap<(Rank, ServiceKey), BTreeSet<Place>>;
+type Claims = BTreeMap<(Rank, ServiceKey), BTreeSet<EndpointAddress>>;
 
 /// Returns the rank of a Service's claim to one of its frontends.
-fn rank(mode: Mode, front: Front, service: &ServiceInfo, slices: Option<&Slices>) -> Rank {
+fn rank(mode: Mode, frontend: FrontendAddress, service: &ServiceInfo, slices: Option<&Slices>) -> Rank {
     let mut udp_ports = service.ports.iter().filter(|port| port.protocol == Protocol::Udp);
-    let (port, family) = match front {
-        Front::Address(ip, number) => (udp_ports.find(|port| port.port == number), Family::of(ip)),
-        Front::NodePort(family, number) => (udp_ports.find(|port| port.node_port == Some(number)), family),
+    let (port, family) = match frontend {
+        FrontendAddress::Address(ip, number) => (udp_ports.find(|port| port.port == number), Family::of(ip)),
+        FrontendAddress::NodePort(family, number) => {
+            (udp_ports.find(|port| port.node_port == Some(number)), family)
+        }
     };
     Rank {
-        is_external: !matches!(front, Front::Address(ip, _) if service.cluster_ips.contains(&ip)),
+        is_external: !matches!(frontend, FrontendAddress::Address(ip, _) if service.cluster_ips.contains(&ip)),
         outcome: port
             .map(|port| outcome_from_outside(mode, service, slices, port, family))
             .unwrap_or_default(),
@@ -38,9 +40,9 @@ fn rank(mode: Mode, front: Front, service: &ServiceInfo, slices: Option<&Slices>
 #[derive(Debug, Default)]
 pub struct UdpServices {
     mode: Mode,
-    by_service: HashMap<ServiceKey, Vec<Front>>,
-    by_port: HashMap<u16, BTreeMap<Front, Claims>>,
-    suspects: BTreeSet<Front>,
+    by_service: HashMap<ServiceKey, Vec<FrontendAddress>>,
+    by_port: HashMap<u16, BTreeMap<FrontendAddress, Claims>>,
+    suspects: BTreeSet<FrontendAddress>,
 }
 
 impl UdpServices {
@@ -55,55 +57,60 @@ impl UdpServices {
     /// when it gets its first endpoints, because earlier flows have entries without NAT.
     pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
         let mode = self.mode;
-        let new_fronts = service.map(|service| fronts_in_mode(mode, service, slices)).unwrap_or_default();
-        self.claim(key, new_fronts, |front| {
-            service.map(|service| rank(mode, front, service, slices)).unwrap_or_default()
+        let new_frontends = service.map(|service| frontends(mode, service, slices)).unwrap_or_default();
+        self.claim(key, new_frontends, |frontend| {
+            service.map(|service| rank(mode, frontend, service, slices)).unwrap_or_default()
         });
     }
 
-    pub(super) fn claim(&mut self, key: &ServiceKey, new_fronts: Fronts, rank: impl Fn(Front) -> Rank) {
+    pub(super) fn claim(
+        &mut self,
+        key: &ServiceKey,
+        new_frontends: UdpFrontends,
+        rank: impl Fn(FrontendAddress) -> Rank,
+    ) {
         let old = self.by_service.remove(key).unwrap_or_default();
         let before: BTreeMap<_, _> = old
             .iter()
-            .chain(new_fronts.keys())
-            .map(|front| (*front, self.serving_endpoints(*front).cloned()))
+            .chain(new_frontends.keys())
+            .map(|frontend| (*frontend, self.serving_endpoints(*frontend).cloned()))
             .collect();
-        for front in old {
-            self.release(key, front);
+        for frontend in old {
+            self.release(key, frontend);
         }
-        for (front, endpoints) in new_fronts {
-            self.by_service.entry(key.clone()).or_default().push(front);
-            let claims = self.by_port.entry(front.port()).or_default().entry(front).or_default();
-            claims.insert((rank(front), key.clone()), endpoints);
+        for (frontend, endpoints) in new_frontends {
+            self.by_service.entry(key.clone()).or_default().push(frontend);
+            let claims = self.by_port.entry(frontend.port()).or_default().entry(frontend).or_default();
+            claims.insert((rank(frontend), key.clone()), endpoints);
         }
-        for (front, before) in before {
+        for (frontend, before) in before {
             let before = before.unwrap_or_default();
-            let is_suspect = self.serving_endpoints(front).is_none_or(|after| {
+            let is_suspect = self.serving_endpoints(frontend).is_none_or(|after| {
                 if before.is_empty() { !after.is_empty() } else { !before.is_subset(after) }
             });
-            self.suspects.extend(is_suspect.then_some(front));
+            self.suspects.extend(is_suspect.then_some(frontend));
         }
     }
 
-    fn release(&mut self, key: &ServiceKey, front: Front) {
-        let Some(fronts_on_port) = self.by_port.get_mut(&front.port()) else { return };
-        let claims = fronts_on_port.entry(front).or_default();
+    fn release(&mut self, key: &ServiceKey, frontend: FrontendAddress) {
+        let Some(fronts_on_port) = self.by_port.get_mut(&frontend.port()) else { return };
+        let claims = fronts_on_port.entry(frontend).or_default();
         claims.retain(|(_, claimant), _| claimant != key);
         if claims.is_empty() {
-            fronts_on_port.remove(&front);
+            fronts_on_port.remove(&frontend);
         }
         if fronts_on_port.is_empty() {
-            self.by_port.remove(&front.port());
+            self.by_port.remove(&frontend.port());
         }
     }
 
-    fn serving_endpoints(&self, front: Front) -> Option<&BTreeSet<Place>> {
-        self.by_port.get(&front.port())?.get(&front)?.values().next()
+    fn serving_endpoints(&self, frontend: FrontendAddress) -> Option<&BTreeSet<EndpointAddress>> {
+        self.by_port.get(&frontend.port())?.get(&frontend)?.values().next()
     }
 
     /// Marks frontends as suspect, even if no Service claims them.
-    pub(crate) fn mark_possibly_stale(&mut self, fronts: impl IntoIterator<Item = Front>) {
-        self.suspects.extend(fronts);
+    pub(crate) fn mark_possibly_stale(&mut self, frontends: impl IntoIterator<Item = FrontendAddress>) {
+        self.suspects.extend(frontends);
     }
 
     pub(crate) fn mark_all_possibly_stale(&mut self) {
@@ -111,14 +118,14 @@ impl UdpServices {
     }
 
     /// Returns the suspect frontends, each with the serving endpoints of its owner. Afterwards, no frontend is suspect.
-    pub fn take_stale(&mut self) -> Fronts {
-        let mut stale = Fronts::new();
-        for front in std::mem::take(&mut self.suspects) {
-            stale.insert(front, self.serving_endpoints(front).cloned().unwrap_or_default());
+    pub fn take_stale(&mut self) -> UdpFrontends {
+        let mut stale = UdpFrontends::new();
+        for frontend in std::mem::take(&mut self.suspects) {
+            stale.insert(frontend, self.serving_endpoints(frontend).cloned().unwrap_or_default());
             // An external IP can be the node's address. Flows to that external IP must not be mistaken for flows to the node port.
-            if let Front::NodePort(_, port) = front {
+            if let FrontendAddress::NodePort(_, port) = frontend {
                 let others = self.by_port.get(&port).into_iter().flat_map(BTreeMap::keys);
-                for &other in others.filter(|other| matches!(other, Front::Address(..))) {
+                for &other in others.filter(|other| matches!(other, FrontendAddress::Address(..))) {
                     let served = self.serving_endpoints(other).filter(|endpoints| !endpoints.is_empty());
                     stale.extend(served.map(|endpoints| (other, endpoints.clone())));
                 }
@@ -134,7 +141,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::track::{Cluster, Seen};
+    use crate::track::{Cluster, WatchEvent};
 
     /// Records the Service `name` with the creation year 2000 + `n`, the cluster IP `10.96.0.n` and the external IP 10.96.0.9. Each `x` in
     /// `endpoints` becomes the endpoint `10.1.0.x:53`.
@@ -148,14 +155,14 @@ mod tests {
         let slice = json!({"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints,
             "ports": [{"port": 53, "protocol": "UDP"}]});
         let (mut cluster, key) = (Cluster::new("one"), ServiceKey::new("demo", name));
-        cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
-        cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+        cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()));
+        cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()));
         udp.update(&key, cluster.service(&key), cluster.slices(&key));
     }
 
     /// Returns the number of serving endpoints of the frontend `10.96.0.9:port`, or `None` if the frontend is not suspect.
     fn suspect_endpoint_count(udp: &mut UdpServices, port: u16) -> Option<usize> {
-        udp.take_stale().get(&Front::Address([10, 96, 0, 9].into(), port)).map(BTreeSet::len)
+        udp.take_stale().get(&FrontendAddress::Address([10, 96, 0, 9].into(), port)).map(BTreeSet::len)
     }
 
     #[test]
@@ -185,12 +192,12 @@ mod tests {
         let service = json!({"metadata": metadata, "spec": {"type": "NodePort", "clusterIPs": ["10.96.0.1"], policy: "Local",
             "externalIPs": ["10.96.0.9"], "ports": [{"port": 53, "nodePort": 30053, "protocol": "UDP"}]}});
         let (mut cluster, key) = (Cluster::new("one"), ServiceKey::new("demo", "dns"));
-        cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+        cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()));
         let mut udp = UdpServices::in_mode(mode);
         let mut stale_with = |endpoints: Value| {
             let slice = json!({"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints,
                 "ports": [{"port": 53, "protocol": "UDP"}]});
-            cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+            cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()));
             udp.update(&key, cluster.service(&key), cluster.slices(&key));
             udp.take_stale()
         };
@@ -199,12 +206,12 @@ mod tests {
 
         let stale = stale_with(json!([remote, {"addresses": ["10.1.0.1"], "nodeName": "one"}]));
 
-        let name = |front: &Front| match front {
-            Front::Address(ip, _) => ip.to_string(),
-            Front::NodePort(..) => "node port".to_owned(),
+        let name = |frontend: &FrontendAddress| match frontend {
+            FrontendAddress::Address(ip, _) => ip.to_string(),
+            FrontendAddress::NodePort(..) => "node port".to_owned(),
         };
         assert_eq!(stale.keys().map(name).collect::<Vec<_>>(), expected);
-        assert!(stale.values().flatten().all(|place| place.to_string() == "10.1.0.1:53"), "{stale:?}");
+        assert!(stale.values().flatten().all(|endpoint| endpoint.to_string() == "10.1.0.1:53"), "{stale:?}");
     }
 
     #[test]

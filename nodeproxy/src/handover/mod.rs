@@ -433,7 +433,7 @@ impl Handover {
                 }
                 Some(Backend::Iptables) => migrate::remove_table(family, None).map(|()| true),
                 Some(Backend::Nftables) if self.backend == Backend::Iptables => {
-                    migrate::remove_rules(&[family], kube_proxy_backend, 0).await.map(|()| true)
+                    migrate::remove_rules(&[family], kube_proxy_backend, false).await.map(|()| true)
                 }
                 Some(Backend::Nftables) => migrate::remove_shared_sets(family).map(|done| done || force),
                 // kube-proxy's mode is unknown, so the table is kept: kube-proxy may be using it by now.
@@ -447,12 +447,6 @@ impl Handover {
                 }
             }
         }
-    }
-
-    /// Whether kube-proxy runs in a mode that has no use for the table `kube-proxy`.
-    pub(crate) fn main_table_is_unused(&self) -> impl Future<Output = bool> + use<> {
-        let search = self.search.clone();
-        async move { search.run(None, false).await.is_some_and(|found| found.backend == Some(Backend::Iptables)) }
     }
 }
 

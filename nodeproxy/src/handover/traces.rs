@@ -121,7 +121,7 @@ impl HandleReader {
             handle = value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
         });
         match result {
-            Err(SocketError::Refused { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+            Err(SocketError::Rejected { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 Ok(None)
             }
             result => result.map(|()| handle),

@@ -3,7 +3,6 @@
 //!
 //! This module owns the ports and the state behind the responses. It makes no decisions about rules.
 
-mod compat;
 mod listen;
 mod ports;
 mod routes;
@@ -11,12 +10,11 @@ mod server;
 mod state;
 mod thread;
 
-pub use ports::{HealthPorts, Wanted};
+pub use ports::DesiredPort;
+pub(crate) use ports::HealthPorts;
 pub use server::BindError;
-pub use state::{Health, Shown};
+pub(crate) use state::Health;
 
-#[allow(deprecated, reason = "released paths")]
-pub use compat::{Servers, bind};
 pub(crate) use routes::{IDENTITY, Routes};
 pub(crate) use server::Server;
 pub(crate) use thread::HealthThread;

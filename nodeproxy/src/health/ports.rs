@@ -30,7 +30,7 @@ const WEIGHT_HEADER: &str = "x-load-balancing-endpoint-weight";
 
 /// The desired health check node port of a Service, with its number of local endpoints in each family.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct DesiredPort {
     /// The port.
     pub port: u16,
     /// The number of ready endpoints on this node, for each IP family of the Service.
@@ -57,12 +57,12 @@ impl Drop for Listener {
 
 /// The health check node ports that this proxy serves.
 #[derive(Debug)]
-pub struct HealthPorts {
+pub(crate) struct HealthPorts {
     health: Health,
     open: HashMap<ServiceKey, BTreeMap<SocketAddr, Listener>>,
-    failed: BTreeMap<ServiceKey, Wanted>,
-    /// The runtime on which the servers run. `None` means the caller's runtime.
-    runtime: Option<Handle>,
+    failed: BTreeMap<ServiceKey, DesiredPort>,
+    /// The runtime on which the servers run.
+    runtime: Handle,
 }
 
 #[derive(Clone)]
@@ -73,14 +73,9 @@ struct PortState {
 }
 
 impl HealthPorts {
-    /// Creates a set with no open ports.
-    pub fn new(health: Health) -> Self {
-        Self { health, open: HashMap::new(), failed: BTreeMap::new(), runtime: None }
-    }
-
-    /// Makes the servers run on `runtime`.
-    pub(crate) fn with_runtime(self, runtime: Handle) -> Self {
-        Self { runtime: Some(runtime), ..self }
+    /// Creates a set with no open ports. Its servers run on `runtime`.
+    pub(crate) fn new(health: Health, runtime: Handle) -> Self {
+        Self { health, open: HashMap::new(), failed: BTreeMap::new(), runtime }
     }
 
     /// The Services that have an open port.
@@ -105,31 +100,26 @@ impl HealthPorts {
         self.failed.clear();
     }
 
-    /// The number of Services that have an open port.
-    pub fn len(&self) -> usize {
-        self.open.len()
-    }
-
     /// Whether no port is open.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
     /// Opens, changes or closes the port of a Service.
     ///
     /// `addresses` returns the node's addresses of a family that accept node port traffic, or `None` if all addresses accept it. An error
-    /// contains the address that cannot be bound, and [`Self::again`] then lists the port for a retry.
-    pub async fn set(
+    /// contains the address that cannot be bound, and [`Self::failed_ports`] then lists the port for a retry.
+    pub(crate) async fn set(
         &mut self,
         service: &ServiceKey,
-        wanted: Option<Wanted>,
+        desired: Option<DesiredPort>,
         addresses: impl Fn(Family) -> Option<Vec<IpAddr>>,
     ) -> Result<(), (SocketAddr, io::Error)> {
         self.failed.remove(service);
         let listen_addresses =
-            wanted.as_ref().map(|wanted| listen_addresses(wanted, addresses)).unwrap_or_default();
+            desired.as_ref().map(|desired| listen_addresses(desired, addresses)).unwrap_or_default();
         // As in kube-proxy 1.34, a port that is open on all addresses responds in both families, even for a single-stack Service.
-        let is_single_stack = wanted.as_ref().is_some_and(|wanted| wanted.endpoints.len() == 1);
+        let is_single_stack = desired.as_ref().is_some_and(|desired| desired.endpoints.len() == 1);
         let is_dual_stack = |address: SocketAddr| is_single_stack && address.ip().is_unspecified();
         let mut open = BTreeMap::new();
         for (address, mut listener) in self.open.remove(service).unwrap_or_default() {
@@ -143,10 +133,10 @@ impl HealthPorts {
                 let _ = (&mut listener.task).await;
             }
         }
-        let Some(wanted) = wanted else { return Ok(()) };
+        let Some(desired) = desired else { return Ok(()) };
         let mut result = Ok(());
         for (family, address) in listen_addresses {
-            let count = wanted.endpoints.get(&family).copied().unwrap_or(0);
+            let count = desired.endpoints.get(&family).copied().unwrap_or(0);
             if let Some(listener) = open.get(&address) {
                 listener.count.store(count, Ordering::Relaxed);
                 continue;
@@ -160,7 +150,7 @@ impl HealthPorts {
             self.open.insert(service.clone(), open);
         }
         if result.is_err() {
-            self.failed.insert(service.clone(), wanted);
+            self.failed.insert(service.clone(), desired);
         }
         result
     }
@@ -174,8 +164,8 @@ impl HealthPorts {
     }
 
     /// Returns the ports that could not be bound, so that the caller can set them again.
-    pub fn again(&self) -> Vec<(ServiceKey, Wanted)> {
-        self.failed.iter().map(|(key, wanted)| (key.clone(), wanted.clone())).collect()
+    pub(crate) fn failed_ports(&self) -> Vec<(ServiceKey, DesiredPort)> {
+        self.failed.iter().map(|(key, desired)| (key.clone(), desired.clone())).collect()
     }
 
     fn listen(
@@ -185,7 +175,7 @@ impl HealthPorts {
         is_dual_stack: bool,
         count: usize,
     ) -> io::Result<Listener> {
-        let _runtime = self.runtime.as_ref().map(Handle::enter);
+        let _runtime = self.runtime.enter();
         let socket = if is_dual_stack { dual_stack(address) } else { single_stack(address) }?;
         let count = Arc::new(AtomicUsize::new(count));
         let state =
@@ -198,11 +188,11 @@ impl HealthPorts {
 }
 
 fn listen_addresses(
-    wanted: &Wanted,
+    desired: &DesiredPort,
     addresses: impl Fn(Family) -> Option<Vec<IpAddr>>,
 ) -> Vec<(Family, SocketAddr)> {
     let mut listen_addresses = Vec::new();
-    for family in wanted.endpoints.keys() {
+    for family in desired.endpoints.keys() {
         let all = || {
             vec![match family {
                 Family::V4 => IpAddr::from(Ipv4Addr::UNSPECIFIED),
@@ -210,7 +200,7 @@ fn listen_addresses(
             }]
         };
         let ips = addresses(*family).unwrap_or_else(all);
-        listen_addresses.extend(ips.into_iter().map(|ip| (*family, SocketAddr::new(ip, wanted.port))));
+        listen_addresses.extend(ips.into_iter().map(|ip| (*family, SocketAddr::new(ip, desired.port))));
     }
     listen_addresses
 }
@@ -270,14 +260,15 @@ mod tests {
 
     #[tokio::test]
     async fn an_unavailable_address_does_not_close_the_others() {
-        let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)));
+        let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)), Handle::current());
         let (key, (_socket, port)) = (ServiceKey::new("demo", "web"), reserved_port());
         let addresses = |family| {
             Some(vec![if family == Family::V4 { "127.0.0.1" } else { "2001:db8::1" }.parse().unwrap()])
         };
         for families in [&[Family::V4, Family::V6][..], &[Family::V4], &[Family::V4, Family::V6]] {
-            let wanted = Wanted { port, endpoints: families.iter().map(|family| (*family, 1)).collect() };
-            let result = ports.set(&key, Some(wanted), addresses).await;
+            let desired =
+                DesiredPort { port, endpoints: families.iter().map(|family| (*family, 1)).collect() };
+            let result = ports.set(&key, Some(desired), addresses).await;
             assert_eq!(result.is_ok(), families.len() == 1);
             assert!(get(port).await.starts_with("HTTP/1.1 200"));
         }
@@ -285,19 +276,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_port_responds_with_the_number_of_endpoints() {
-        let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)));
+        let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)), Handle::current());
         let (key, (_socket, port)) = (ServiceKey::new("demo", "hello-lb"), reserved_port());
         let local =
             |family| Some(if family == Family::V4 { vec![Ipv4Addr::LOCALHOST.into()] } else { vec![] });
-        let wanted = |count| Some(Wanted { port, endpoints: [(Family::V4, count)].into() });
-        ports.set(&key, wanted(2), local).await.unwrap();
+        let desired = |count| Some(DesiredPort { port, endpoints: [(Family::V4, count)].into() });
+        ports.set(&key, desired(2), local).await.unwrap();
         let response = get(port).await;
         assert!(
             response.starts_with("HTTP/1.1 200 OK") && response.contains("content-length: 116"),
             "{response}"
         );
         assert!(response.contains("x-load-balancing-endpoint-weight: 2"), "{response}");
-        ports.set(&key, wanted(0), local).await.unwrap();
+        ports.set(&key, desired(0), local).await.unwrap();
         assert!(get(port).await.starts_with("HTTP/1.1 503"));
         ports.set(&key, None, local).await.unwrap();
         assert!(ports.is_empty());
@@ -307,16 +298,16 @@ mod tests {
     async fn a_port_in_use_is_reported_and_retried() {
         let (_socket, port) = reserved_port();
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.unwrap();
-        let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)));
+        let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)), Handle::current());
         let key = ServiceKey::new("demo", "web");
         let local = |_| Some(vec![Ipv4Addr::LOCALHOST.into()]);
-        let wanted = Wanted { port, endpoints: [(Family::V4, 1)].into() };
-        let (address, _) = ports.set(&key, Some(wanted), local).await.unwrap_err();
+        let desired = DesiredPort { port, endpoints: [(Family::V4, 1)].into() };
+        let (address, _) = ports.set(&key, Some(desired), local).await.unwrap_err();
         assert_eq!(address.port(), port);
         // Closing the listener would not free the port if another test has forked a process that inherited the listener.
         rustix::net::shutdown(&taken, rustix::net::Shutdown::Read).unwrap();
-        let (key, wanted) = ports.again().remove(0);
-        ports.set(&key, Some(wanted), local).await.unwrap();
-        assert!(ports.again().is_empty() && ports.len() == 1);
+        let (key, desired) = ports.failed_ports().remove(0);
+        ports.set(&key, Some(desired), local).await.unwrap();
+        assert!(ports.failed_ports().is_empty() && ports.services().count() == 1);
     }
 }

@@ -27,26 +27,26 @@ struct Inner {
 
 /// The health state, shared by the event loop, which updates it, and the servers, which report it.
 #[derive(Debug, Clone)]
-pub struct Health(Arc<Mutex<Inner>>);
+pub(crate) struct Health(Arc<Mutex<Inner>>);
 
 /// The response body of `/healthz` and `/livez`, in kube-proxy's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Shown {
+pub(crate) struct HealthResponse {
     /// The current time if the check passes, and otherwise the time of the last successful sync.
-    pub last_updated: String,
+    pub(crate) last_updated: String,
     /// The current time.
-    pub current_time: String,
+    pub(crate) current_time: String,
     /// Whether load balancers should send traffic to this node; only on `/healthz`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub node_eligible: Option<bool>,
+    pub(crate) node_eligible: Option<bool>,
     /// Whether the check passes.
-    pub healthy: bool,
+    pub(crate) healthy: bool,
 }
 
 impl Health {
     /// Creates a state without pending changes. The proxy is unhealthy once changes have been pending for `max_pending`.
-    pub fn new(max_pending: Duration) -> Self {
+    pub(crate) fn new(max_pending: Duration) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             max_pending,
             pending_since: None,
@@ -66,12 +66,12 @@ impl Health {
     }
 
     /// Records that changes are pending.
-    pub fn queued(&self, now: Instant) {
+    pub(crate) fn queued(&self, now: Instant) {
         self.0.lock().pending_since.get_or_insert(now);
     }
 
     /// Records that the rules are up to date.
-    pub fn updated(&self) {
+    pub(crate) fn updated(&self) {
         let mut inner = self.0.lock();
         inner.pending_since = None;
         inner.updated = Some(Timestamp::now());
@@ -113,18 +113,18 @@ impl Health {
     }
 
     /// Sets whether load balancers should send traffic to the node.
-    pub fn set_eligible(&self, eligible: bool) {
+    pub(crate) fn set_eligible(&self, eligible: bool) {
         self.0.lock().eligible = eligible;
     }
 
     /// Whether the proxy is healthy. It is unhealthy while a change has been pending for too long.
-    pub fn is_healthy(&self, now: Instant) -> bool {
+    pub(crate) fn is_healthy(&self, now: Instant) -> bool {
         let inner = self.0.lock();
         inner.pending_since.is_none_or(|since| now.saturating_duration_since(since) < inner.max_pending)
     }
 
     /// Builds the response. With `check_node_eligibility`, the node's eligibility counts as well, as on `/healthz`.
-    pub fn show(&self, check_node_eligibility: bool) -> Shown {
+    pub(crate) fn show(&self, check_node_eligibility: bool) -> HealthResponse {
         let is_up_to_date = self.is_healthy(Instant::now());
         let (updated, eligible, standby) = {
             let inner = self.0.lock();
@@ -133,7 +133,7 @@ impl Health {
         let healthy = is_up_to_date && (!check_node_eligibility || (eligible && !standby));
         let now = Timestamp::now();
         let at = if healthy { Some(now) } else { updated };
-        Shown {
+        HealthResponse {
             last_updated: at.map_or_else(String::new, |at| at.to_string()),
             current_time: now.to_string(),
             node_eligible: check_node_eligibility.then_some(eligible),

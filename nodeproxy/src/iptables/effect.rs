@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use service_api::address::Family;
 
-use crate::conntrack::Front;
+use crate::conntrack::FrontendAddress;
 
 /// Whether two rules match the same packets and take the same action on them. Only the options that the proxy writes are compared.
 pub(super) fn same_effect(a: &str, b: &str) -> bool {
@@ -14,14 +14,14 @@ pub(super) fn same_effect(a: &str, b: &str) -> bool {
 }
 
 /// The UDP address and port, or node port, that a rule matches.
-pub(super) fn udp_front(rule: &str, family: Family) -> Option<Front> {
+pub(super) fn udp_frontend(rule: &str, family: Family) -> Option<FrontendAddress> {
     let options = effect(rule);
     let value = |wanted| options.iter().find(|(_, name, _)| *name == wanted).map(|(.., value)| value);
     let port =
         value("--dport").filter(|_| value("-p").is_some_and(|protocol| protocol == "udp"))?.parse().ok()?;
     Some(match value("-d") {
-        Some(net) => Front::Address(net.parse::<IpNet>().ok()?.addr(), port),
-        None => Front::NodePort(family, port),
+        Some(net) => FrontendAddress::Address(net.parse::<IpNet>().ok()?.addr(), port),
+        None => FrontendAddress::NodePort(family, port),
     })
 }
 

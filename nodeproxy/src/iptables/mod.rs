@@ -8,7 +8,6 @@ mod ruleset;
 mod syncer;
 mod tool;
 
-pub use render::rules;
 pub use syncer::IptablesSyncer;
 
 pub(crate) use prefix::Prefix;

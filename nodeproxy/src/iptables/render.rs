@@ -13,11 +13,11 @@ use service_api::address::Family;
 
 use crate::{
     config::{LocalTraffic, Mode},
-    endpoint::{Place, ServiceKey},
+    endpoint::{EndpointAddress, ServiceKey},
     nft::model::Key,
     plan::{Choice, Owners, choose, from_outside, of_port},
     scheduler::Scheduler,
-    sync::Known,
+    sync::PlanInputs,
     track::{PortInfo, ServiceInfo},
 };
 
@@ -26,8 +26,8 @@ const HASH_LENGTH: usize = 16;
 /// Choices that depend on the node's sysctls.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Variant {
-    /// Whether node ports work on 127.0.0.1; `None` writes no rule about loopback.
-    pub(crate) localhost_node_ports: Option<bool>,
+    /// Whether node ports work on 127.0.0.1.
+    pub(crate) localhost_node_ports: bool,
     /// Do not drop packets that conntrack considers invalid.
     pub(crate) forward_invalid: bool,
     /// `route_localnet` is on, so a rule must protect loopback addresses from other hosts, even without node ports on 127.0.0.1.
@@ -35,26 +35,22 @@ pub(crate) struct Variant {
 }
 
 /// Renders the tables `filter` and `nat` of a family.
-pub fn rules(known: Known<'_>, family: Family) -> String {
-    render(known, family, Variant::default(), &BTreeSet::new())
-}
-
 pub(crate) fn render(
-    known: Known<'_>,
+    inputs: PlanInputs<'_>,
     family: Family,
     variant: Variant,
     skip: &BTreeSet<ServiceKey>,
 ) -> String {
-    let mut collector = RuleCollector::new(known, family);
-    let mut services: Vec<_> = known.cluster.services().filter(|(key, _)| !skip.contains(key)).collect();
+    let mut collector = RuleCollector::new(inputs, family);
+    let mut services: Vec<_> = inputs.cluster.services().filter(|(key, _)| !skip.contains(key)).collect();
     services.sort_by_key(|(key, _)| *key);
-    let owners = Owners::of(known.cluster, family);
+    let owners = Owners::of(inputs.cluster, family);
     for (key, service) in services {
         let Some(cluster_ip) = service.cluster_ip(family) else { continue };
         for port in &service.ports {
-            let endpoints = of_port(known.cluster.slices(key), port, family);
+            let endpoints = of_port(inputs.cluster.slices(key), port, family);
             let choice =
-                choose(&endpoints, service, port, &known.node.info).in_mode(known.cluster.mode(), service);
+                choose(&endpoints, service, port, &inputs.node.info).in_mode(inputs.cluster.mode(), service);
             Port { key, service, info: port, cluster_ip, choice: &choice, owners: &owners }
                 .write(&mut collector);
         }
@@ -71,7 +67,7 @@ fn hash(text: &str) -> String {
 
 /// Collects the rules while they are rendered.
 struct RuleCollector<'a> {
-    known: Known<'a>,
+    inputs: PlanInputs<'a>,
     family: Family,
     /// Chains of `nat` with their rules.
     chains: BTreeMap<String, Vec<String>>,
@@ -84,9 +80,9 @@ struct RuleCollector<'a> {
 }
 
 impl<'a> RuleCollector<'a> {
-    const fn new(known: Known<'a>, family: Family) -> Self {
+    const fn new(inputs: PlanInputs<'a>, family: Family) -> Self {
         Self {
-            known,
+            inputs,
             family,
             chains: BTreeMap::new(),
             services: Vec::new(),
@@ -100,7 +96,7 @@ impl<'a> RuleCollector<'a> {
 
     /// Returns the matches for traffic from this node's pods. Pod traffic satisfies at least one of the matches.
     fn pod_matches(&self) -> Vec<String> {
-        match &self.known.settings.local_traffic {
+        match &self.inputs.settings.local_traffic {
             LocalTraffic::Bridge(name) => vec![format!("-i {name}")],
             LocalTraffic::InterfacePrefix(name) => vec![format!("-i {name}+")],
             _ => self.pod_nets().iter().map(|net| format!("-s {net}")).collect(),
@@ -121,7 +117,7 @@ impl<'a> RuleCollector<'a> {
     }
 
     fn pod_nets(&self) -> Vec<IpNet> {
-        self.known.node.pod_nets(self.known.settings, self.family)
+        self.inputs.node.pod_nets(self.inputs.settings, self.family)
     }
 
     fn add(&mut self, chain: &str, rule: impl Into<String>) {
@@ -135,7 +131,7 @@ impl<'a> RuleCollector<'a> {
             Family::V4 => "-p icmp -m icmp --icmp-type 8",
             Family::V6 => "-p ipv6-icmp -m icmp6 --icmpv6-type 128",
         };
-        for ip in self.known.cluster.assigned_addresses(self.family) {
+        for ip in self.inputs.cluster.assigned_addresses(self.family) {
             let to = format!("-m comment --comment \"assigned load balancer IP\" -d {}", host_cidr(ip));
             self.services.push(format!("{to} {ping} -j REDIRECT"));
             // TCP is rejected with a reset. An ICMP rejection might not be sent: for a client on the same link, the kernel first sends an
@@ -147,8 +143,8 @@ impl<'a> RuleCollector<'a> {
     }
 
     fn finish(self, variant: Variant) -> String {
-        let localhost = variant.localhost_node_ports.map(|enabled| enabled && self.family == Family::V4);
-        let mark = format!("{:#x}", self.known.settings.mark);
+        let localhost = variant.localhost_node_ports && self.family == Family::V4;
+        let mark = format!("{:#x}", self.inputs.settings.mark);
         let mut out = String::new();
         let proxy_chains = [
             "KUBE-EXTERNAL-SERVICES",
@@ -158,7 +154,7 @@ impl<'a> RuleCollector<'a> {
             "KUBE-SERVICES",
         ];
         declare_table(&mut out, "filter", &proxy_chains);
-        if localhost == Some(true) || (variant.routes_loopback && self.family == Family::V4) {
+        if localhost || (variant.routes_loopback && self.family == Family::V4) {
             // route_localnet would expose loopback to neighbours (CVE-2020-8558). The kubelet writes the same rule.
             out.push_str(
                 ":KUBE-FIREWALL - [0:0]\n-A INPUT -j KUBE-FIREWALL\n-A OUTPUT -j KUBE-FIREWALL\n\
@@ -189,7 +185,7 @@ impl<'a> RuleCollector<'a> {
         append_rules(&mut out, "KUBE-EXTERNAL-SERVICES", &self.blocked_external);
         append_rules(&mut out, "KUBE-PROXY-FIREWALL", &self.firewall);
         // kube-proxy's mode `ipvs` has no such rule, so asymmetric routes work there.
-        if !variant.forward_invalid && self.known.cluster.mode() != Mode::Ipvs {
+        if !variant.forward_invalid && self.inputs.cluster.mode() != Mode::Ipvs {
             let _ = writeln!(out, "-A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP");
         }
         let _ = writeln!(
@@ -238,16 +234,16 @@ impl<'a> RuleCollector<'a> {
     /// kube-proxy's mode `iptables` blocks the port on all local addresses. Mode `ipvs` blocks it only on the addresses that serve node
     /// ports.
     fn unserved_node_port_destinations(&self) -> Vec<String> {
-        if self.known.cluster.mode() == Mode::Ipvs {
-            self.node_port_destinations(Some(false))
+        if self.inputs.cluster.mode() == Mode::Ipvs {
+            self.node_port_destinations(false)
         } else {
             vec!["-m addrtype --dst-type LOCAL".to_owned()]
         }
     }
 
-    fn node_port_destinations(&self, localhost: Option<bool>) -> Vec<String> {
-        match self.known.node.node_port_ips(self.known.settings, self.family) {
-            None if localhost == Some(false) => {
+    fn node_port_destinations(&self, localhost: bool) -> Vec<String> {
+        match self.inputs.node.node_port_ips(self.inputs.settings, self.family) {
+            None if !localhost => {
                 let loopback = if self.family == Family::V4 { "127.0.0.0/8" } else { "::1/128" };
                 vec![format!("! -d {loopback} -m addrtype --dst-type LOCAL")]
             }
@@ -297,7 +293,7 @@ impl Port<'_> {
         format!("KUBE-{prefix}-{}", hash(&format!("{}{}", self.name(), self.info.protocol)))
     }
 
-    fn endpoint_chain(&self, endpoint: Place) -> String {
+    fn endpoint_chain(&self, endpoint: EndpointAddress) -> String {
         format!("KUBE-SEP-{}", hash(&format!("{}{}{endpoint}", self.name(), self.info.protocol)))
     }
 
@@ -326,8 +322,9 @@ impl Port<'_> {
     /// Adds all rules of the port. The `SVC` chain selects an endpoint in the whole cluster, and the `SVL` chain selects one on this node.
     fn write(&self, collector: &mut RuleCollector<'_>) {
         let (cluster_chain, local_chain) = (self.chain("SVC"), self.chain("SVL"));
-        for (chain, places) in [(&cluster_chain, &self.choice.cluster), (&local_chain, &self.choice.local)] {
-            self.write_endpoint_selection(collector, chain, places);
+        for (chain, endpoints) in [(&cluster_chain, &self.choice.cluster), (&local_chain, &self.choice.local)]
+        {
+            self.write_endpoint_selection(collector, chain, endpoints);
         }
         let local_only = self.service.internal_local;
         let cluster_ip_chain = match (local_only, self.choice.local.is_empty()) {
@@ -361,9 +358,9 @@ impl Port<'_> {
     }
 
     fn write_masquerade_rule(&self, collector: &mut RuleCollector<'_>, chain: &str) {
-        let from = if collector.known.settings.masquerade_all {
+        let from = if collector.inputs.settings.masquerade_all {
             Some(String::new())
-        } else if collector.known.cluster.mode() == Mode::Ipvs && collector.pod_matches().is_empty() {
+        } else if collector.inputs.cluster.mode() == Mode::Ipvs && collector.pod_matches().is_empty() {
             Some("-m addrtype --src-type LOCAL ".to_owned())
         } else {
             collector.non_pod_match().map(|from| format!("{from} "))
@@ -378,9 +375,14 @@ impl Port<'_> {
         }
     }
 
-    fn write_endpoint_selection(&self, collector: &mut RuleCollector<'_>, chain: &str, places: &[Place]) {
+    fn write_endpoint_selection(
+        &self,
+        collector: &mut RuleCollector<'_>,
+        chain: &str,
+        endpoints: &[EndpointAddress],
+    ) {
         let seconds = self.service.affinity;
-        for endpoint in places.iter().filter(|_| seconds.is_some()) {
+        for endpoint in endpoints.iter().filter(|_| seconds.is_some()) {
             let (to, seconds) = (self.endpoint_chain(*endpoint), seconds.unwrap_or_default());
             let comment = self.comment(&format!("-> {endpoint}"));
             collector.add(
@@ -388,12 +390,12 @@ impl Port<'_> {
                 format!("{comment} -m recent --name {to} --rcheck --seconds {seconds} --reap -j {to}"),
             );
         }
-        let scheduler = collector.known.cluster.scheduler(self.key);
-        let mut places = places.to_vec();
-        scheduler.rotate(&mut places, collector.known.cluster.salt(self.key));
-        for (i, endpoint) in places.iter().enumerate() {
+        let scheduler = collector.inputs.cluster.scheduler(self.key);
+        let mut endpoints = endpoints.to_vec();
+        scheduler.rotate(&mut endpoints, collector.inputs.cluster.salt(self.key));
+        for (i, endpoint) in endpoints.iter().enumerate() {
             let (to, comment) = (self.endpoint_chain(*endpoint), self.comment(&format!("-> {endpoint}")));
-            let remaining = u32::try_from(places.len() - i).unwrap_or(u32::MAX);
+            let remaining = u32::try_from(endpoints.len() - i).unwrap_or(u32::MAX);
             let selector = match scheduler {
                 _ if remaining == 1 => String::new(),
                 Scheduler::RoundRobin => format!("-m statistic --mode nth --every {remaining} --packet 0 "),
@@ -406,7 +408,7 @@ impl Port<'_> {
         }
     }
 
-    fn write_endpoint_chain(&self, collector: &mut RuleCollector<'_>, endpoint: Place) {
+    fn write_endpoint_chain(&self, collector: &mut RuleCollector<'_>, endpoint: EndpointAddress) {
         let chain = self.endpoint_chain(endpoint);
         if collector.chains.contains_key(&chain) {
             return;
@@ -496,7 +498,7 @@ impl Port<'_> {
         }
         // IPVS has one list of endpoints for all clients of a frontend.
         let internal_chain =
-            if collector.known.cluster.mode() == Mode::Ipvs { local_chain } else { cluster_chain };
+            if collector.inputs.cluster.mode() == Mode::Ipvs { local_chain } else { cluster_chain };
         for pods in collector.pod_matches() {
             collector.add(
                 external_chain,
@@ -535,7 +537,7 @@ impl Port<'_> {
         let mut allows_node = false;
         for net in nets {
             collector.add(&chain, format!("{comment} -s {net} -j {external_chain}"));
-            allows_node |= collector.known.node.info.primary(family).is_some_and(|ip| net.contains(&ip));
+            allows_node |= collector.inputs.node.info.primary(family).is_some_and(|ip| net.contains(&ip));
         }
         for ip in vips.iter().filter(|_| allows_node) {
             collector.add(&chain, format!("{comment} -s {} -j {external_chain}", host_cidr(*ip)));

@@ -10,18 +10,18 @@ use service_api::address::Family;
 
 use super::{
     diff,
-    effect::udp_front,
+    effect::udp_frontend,
     render::{Variant, render},
     ruleset::{Ruleset, is_built_in, parse},
     tool::Tool,
 };
 use crate::{
-    conntrack::Front,
+    conntrack::FrontendAddress,
     endpoint::ServiceKey,
     names::{CANARY, IPVS_CANARY},
     nft::run::RunError,
-    switch::BooleanSysctl,
-    sync::{Known, Report},
+    sync::{PlanInputs, Report},
+    sysctl::BooleanSysctl,
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ struct Tables {
     /// The tables that the last read could not list, each with the cause and the remedy.
     unreadable: BTreeMap<&'static str, String>,
     /// UDP frontends in chains that this process did not write.
-    found_fronts: BTreeSet<Front>,
+    found_fronts: BTreeSet<FrontendAddress>,
     /// Whether the last read found the canary, a chain that kube-proxy creates when it starts.
     has_seen_canary: bool,
 }
@@ -71,7 +71,7 @@ impl Tables {
         for chain in ["KUBE-SERVICES", "KUBE-NODEPORTS"] {
             let [found, written] = [&saved, &self.written].map(|rules| rules.get("nat")?.get(chain));
             let rules = found.filter(|_| found != written).into_iter().flatten();
-            self.found_fronts.extend(rules.filter_map(|rule| udp_front(rule, self.family)));
+            self.found_fronts.extend(rules.filter_map(|rule| udp_frontend(rule, self.family)));
         }
         (saved, damaged)
     }
@@ -134,14 +134,13 @@ impl IptablesSyncer {
         }
         for (family, error) in unusable {
             if usable.is_empty() {
-                return Err(RunError::Refused { step: "access iptables".to_owned(), source: error });
+                return Err(RunError::Rejected { step: "access iptables".to_owned(), source: error });
             }
             tracing::warn!(%family, %error, "iptables is unavailable for this family; skipping its Services");
         }
-        let variant = Variant { localhost_node_ports: Some(false), ..Variant::default() };
         Ok(Self {
             families: usable,
-            variant,
+            variant: Variant::default(),
             rejected: BTreeSet::new(),
             pending: true,
             failed: Vec::new(),
@@ -151,28 +150,27 @@ impl IptablesSyncer {
     }
 
     pub(crate) fn with_sysctls(mut self, localhost_node_ports: bool, forward_invalid: bool) -> Self {
-        self.variant =
-            Variant { localhost_node_ports: Some(localhost_node_ports), forward_invalid, ..self.variant };
+        self.variant = Variant { localhost_node_ports, forward_invalid, ..self.variant };
         self
     }
 
     /// Fails if iptables rejects the rules that belong to no Service. Writes nothing.
-    pub(crate) async fn check_support(&self, known: Known<'_>) -> Result<(), RunError> {
-        let services = known.cluster.services().map(|(key, _)| key.clone()).collect();
+    pub(crate) async fn check_support(&self, inputs: PlanInputs<'_>) -> Result<(), RunError> {
+        let services = inputs.cluster.services().map(|(key, _)| key.clone()).collect();
         for tables in &self.families {
-            let rules = parse(&render(known, tables.family, self.variant, &services));
-            let tool = Tool::system(tables.family).for_proxy(known.cluster.proxy_name());
+            let rules = parse(&render(inputs, tables.family, self.variant, &services));
+            let tool = Tool::system(tables.family).for_proxy(inputs.cluster.proxy_name());
             tool.test(&diff::script(&Ruleset::new(), &rules)).await.map_err(update_error)?;
         }
         Ok(())
     }
 
     /// Reads the kernel's rules and builds the script of the first sync, without running it.
-    pub(crate) async fn rehearse(mut self, known: Known<'_>) {
+    pub(crate) async fn rehearse(mut self, inputs: PlanInputs<'_>) {
         for tables in &mut self.families {
-            let tool = Tool::system(tables.family).for_proxy(known.cluster.proxy_name());
+            let tool = Tool::system(tables.family).for_proxy(inputs.cluster.proxy_name());
             let (saved, _) = tables.read(tool).await;
-            tables.written = parse(&render(known, tables.family, self.variant, &self.rejected));
+            tables.written = parse(&render(inputs, tables.family, self.variant, &self.rejected));
             std::hint::black_box(diff::script(&saved, &tables.written));
         }
     }
@@ -206,16 +204,16 @@ impl IptablesSyncer {
 
     /// Returns and resets the UDP frontends of the chains that were replaced. These frontends may have stale conntrack
     /// entries, even if no watch event ever arrives for their Services.
-    pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
+    pub(crate) fn take_removed_frontends(&mut self) -> Vec<FrontendAddress> {
         self.families.iter_mut().flat_map(|tables| std::mem::take(&mut tables.found_fronts)).collect()
     }
 
     /// Writes the chains that changed. If iptables rejects a rule of a Service, that Service is left out and reported.
-    pub async fn sync(&mut self, known: Known<'_>, now: Instant) -> Report {
+    pub async fn sync(&mut self, inputs: PlanInputs<'_>, now: Instant) -> Report {
         let mut report = Report::default();
         self.failed.clear();
         for index in 0..self.families.len() {
-            if let Err(error) = self.sync_family(index, known, &mut report).await {
+            if let Err(error) = self.sync_family(index, inputs, &mut report).await {
                 report.stopped = Some(update_error(error));
                 self.failed.push(self.families[index].family);
             }
@@ -225,10 +223,15 @@ impl IptablesSyncer {
         report
     }
 
-    async fn sync_family(&mut self, index: usize, known: Known<'_>, report: &mut Report) -> io::Result<()> {
+    async fn sync_family(
+        &mut self,
+        index: usize,
+        inputs: PlanInputs<'_>,
+        report: &mut Report,
+    ) -> io::Result<()> {
         let tables = &mut self.families[index];
         let (tool, mut reread) =
-            (Tool::system(tables.family).for_proxy(known.cluster.proxy_name()), self.reread);
+            (Tool::system(tables.family).for_proxy(inputs.cluster.proxy_name()), self.reread);
         let variant = Variant {
             forward_invalid: self.variant.forward_invalid || BooleanSysctl::tcp_be_liberal().is_on(),
             routes_loopback: BooleanSysctl::route_localnet().is_on(),
@@ -241,7 +244,7 @@ impl IptablesSyncer {
                 let (rules, changed) = tables.read(tool).await;
                 (saved, damaged) = (Some(rules), changed);
             }
-            let mut desired = parse(&render(known, tables.family, variant, &self.rejected));
+            let mut desired = parse(&render(inputs, tables.family, variant, &self.rejected));
             tables.omit_jumps_in_unreadable_tables(&mut desired);
             let script = diff::script(saved.as_ref().unwrap_or(&tables.written), &desired);
             if !script.is_empty() {
@@ -252,7 +255,7 @@ impl IptablesSyncer {
                     if std::mem::replace(&mut reread, true) {
                         match rejected_service(&script, &error.to_string()) {
                             Some(key) if self.rejected.insert(key.clone()) => {
-                                report.refused.push((key, update_error(error)));
+                                report.rejected.push((key, update_error(error)));
                             }
                             _ => return Err(error),
                         }
@@ -262,7 +265,7 @@ impl IptablesSyncer {
                 report.transactions += 1;
                 report.steps += script.lines().count();
                 report.largest = report.largest.max(script.len());
-                report.put_right += damaged;
+                report.repairs += damaged;
             }
             tables.written = desired;
             // Without the jumps in `nat`, no Service works.
@@ -275,7 +278,7 @@ impl IptablesSyncer {
 }
 
 fn update_error(source: io::Error) -> RunError {
-    RunError::Refused { step: "update iptables".to_owned(), source }
+    RunError::Rejected { step: "update iptables".to_owned(), source }
 }
 
 /// Returns the Service whose rule `iptables-restore` rejected. `error` gives a line of `script`, and that line's comment names the Service.

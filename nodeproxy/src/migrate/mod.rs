@@ -20,8 +20,8 @@ use crate::{
     config::Backend,
     iptables::Tool,
     nft::{
-        model::Op,
         netlink::Netlink,
+        op::Op,
         run::{Kernel as _, RunError},
         shared::SharedSet,
     },
@@ -37,12 +37,9 @@ use plan::{Inventory, KUBE_FORWARD, KUBE_NODEPORTS};
 pub(crate) use warnings::Replacement;
 
 /// Removes all Service rules except the rules of the back end in use. With `None`, no back end keeps its rules.
-pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u32) -> io::Result<()> {
-    remove_previous_rules(families, in_use, false).await
-}
-
-/// Like [`remove_rules`]. With `opens_health_ports`, `KUBE-NODEPORTS` stays in the table `filter` to which this proxy writes.
-pub(crate) async fn remove_previous_rules(
+///
+/// With `opens_health_ports`, `KUBE-NODEPORTS` stays in the table `filter` to which this proxy writes.
+pub async fn remove_rules(
     families: &[Family],
     in_use: Option<Backend>,
     opens_health_ports: bool,
@@ -135,10 +132,10 @@ pub(crate) fn remove_shared_sets(family: Family) -> io::Result<bool> {
     let mut kernel = Netlink::open().map_err(io::Error::other)?;
     for set in SharedSet::all() {
         match kernel.apply(&[Op::DeleteSet(set.name().into())], family) {
-            Err(RunError::Differs { source, .. }) if source.kind() == io::ErrorKind::ResourceBusy => {
+            Err(RunError::Conflict { source, .. }) if source.kind() == io::ErrorKind::ResourceBusy => {
                 return Ok(false);
             }
-            Ok(_) | Err(RunError::Differs { .. }) => {}
+            Ok(_) | Err(RunError::Conflict { .. }) => {}
             Err(error) => return Err(io::Error::other(error)),
         }
     }

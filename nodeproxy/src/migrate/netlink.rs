@@ -223,7 +223,7 @@ fn read_chain(
         PushChainAttrs::new(body).push_table_bytes(table.as_bytes()).push_name_bytes(chain.as_bytes());
     });
     match socket.request(&request, |_, body| attrs = body.get(Nfgenmsg::len()..).map(<[u8]>::to_vec)) {
-        Err(SocketError::Refused { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(SocketError::Rejected { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(|()| attrs),
     }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use service_api::address::Family;
 
 use super::{firewall::read_legacy, ipvs, netlink, plan::Destination};
-use crate::{addresses, sync::Known};
+use crate::{addresses, sync::PlanInputs};
 
 pub(crate) const CLOSED_ADDRESSES: &str = "node ports will stop working on addresses where the previous rules served them; to keep \
     the node ports working, use kube-proxy's configuration file, or --proxy-mode=iptables with kube-proxy's --nodeport-addresses";
@@ -14,7 +14,7 @@ pub(crate) const CLOSED_ADDRESSES: &str = "node ports will stop working on addre
 /// serves node ports on 127.0.0.1.
 pub(crate) async fn closed_addresses(
     families: &[Family],
-    known: Known<'_>,
+    inputs: PlanInputs<'_>,
     localhost: bool,
 ) -> Option<String> {
     let interfaces = addresses::of_interfaces().unwrap_or_default();
@@ -27,7 +27,7 @@ pub(crate) async fn closed_addresses(
             let jumps = nat.rules_of("KUBE-SERVICES").filter(|jump| jump.target == "KUBE-NODEPORTS");
             previous_destinations.extend(jumps.filter_map(|jump| parse_destination(&jump.id)));
         }
-        let served_ips = known.node.node_port_ips(known.settings, family);
+        let served_ips = inputs.node.node_port_ips(inputs.settings, family);
         let kept = |ip: &IpAddr| {
             if ip.is_loopback() { localhost } else { served_ips.as_ref().is_none_or(|ips| ips.contains(ip)) }
         };

@@ -15,7 +15,7 @@ use crate::{
     addresses,
     config::{Backend, LocalTraffic, Mode},
     iptables::Tool,
-    sync::Known,
+    sync::PlanInputs,
     sysctl::Sysctls,
     track::ServiceInfo,
 };
@@ -25,7 +25,7 @@ const WARNING_PERSISTS: &str = "this warning stays even after you have made the 
 /// The settings and the state of the proxy that replaces kube-proxy.
 #[derive(Clone, Copy)]
 pub(crate) struct Replacement<'a> {
-    pub(crate) known: Known<'a>,
+    pub(crate) inputs: PlanInputs<'a>,
     pub(crate) families: &'a [Family],
     pub(crate) backend: Backend,
     pub(crate) sysctls: &'a Sysctls,
@@ -55,7 +55,7 @@ impl Replacement<'_> {
 
     fn ipvs_warnings(self) -> Vec<String> {
         let usage = ipvs::usage().unwrap_or_default();
-        let Known { cluster, settings, .. } = self.known;
+        let PlanInputs { cluster, settings, .. } = self.inputs;
         let checks = [
             (
                 true,
@@ -124,10 +124,10 @@ impl Replacement<'_> {
     /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both the internal and the external policy. This
     /// proxy enforces both policies, except in its mode `ipvs`.
     fn traffic_policy_warnings(self) -> impl Iterator<Item = String> {
-        let enforces_policies = self.known.cluster.mode() != Mode::Ipvs;
+        let enforces_policies = self.inputs.cluster.mode() != Mode::Ipvs;
         let first_service_with = |applies: fn(&ServiceInfo) -> bool| {
             let affected =
-                self.known.cluster.services().filter(|(_, service)| enforces_policies && applies(service));
+                self.inputs.cluster.services().filter(|(_, service)| enforces_policies && applies(service));
             affected.map(|(key, _)| key).min()
         };
         let internal = first_service_with(|service| service.internal_local).map(|key| {
@@ -136,7 +136,7 @@ impl Replacement<'_> {
                  the endpoints of other nodes, but this proxy drops the traffic; use mode ipvs, or run an endpoint on every node"
             )
         });
-        let pods_are_unknown = self.known.settings.local_traffic == LocalTraffic::Unknown;
+        let pods_are_unknown = self.inputs.settings.local_traffic == LocalTraffic::Unknown;
         let external = first_service_with(|service| service.external_local).filter(|_| pods_are_unknown).map(|key| {
             format!(
                 "Services such as {key} have externalTrafficPolicy: Local. If a node has no endpoint of such a Service, IPVS still \
@@ -150,7 +150,7 @@ impl Replacement<'_> {
     /// The warnings that can also arise later, with a new Service or a new firewall.
     pub(crate) async fn firewall_warnings(self) -> Vec<String> {
         let mut warnings = Vec::new();
-        for &family in self.families.iter().filter(|family| self.known.cluster.has_services(**family)) {
+        for &family in self.families.iter().filter(|family| self.inputs.cluster.has_services(**family)) {
             let (tool, legacy) = (Tool::system(family).name(), Tool::legacy(family).name());
             let read = |chain| netlink::read_filter_chain(family, chain).unwrap_or_default();
             warnings.extend(self.forwarding_warning(tool, &read("FORWARD")));
@@ -191,7 +191,7 @@ impl Replacement<'_> {
         is_legacy: bool,
         filter: &Inventory<Id>,
     ) -> Option<String> {
-        let services = self.known.cluster.services();
+        let services = self.inputs.cluster.services();
         let (key, port) = services.filter_map(|(key, service)| Some((key, service.health_port?))).min()?;
         if self.backend != Backend::Nftables || !filter.drops("INPUT") {
             return None;

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     diff::Slot,
-    model::{AffinitySet, Chain, Container, Element, Op, Rule, Statement, Verdict},
+    model::{AffinitySet, Chain, Container, Element, Rule, Statement, Verdict},
+    op::Op,
 };
 use crate::names::Name;
 
 /// The reason why a transaction is rejected. Each variant corresponds to an error of the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FakeError {
+pub(crate) enum FakeError {
     /// An object that a step refers to does not exist.
     #[error("ENOENT: {0}")]
     Missing(String),
@@ -24,22 +25,22 @@ pub enum FakeError {
 
 /// A kernel with one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FakeKernel {
+pub(crate) struct FakeKernel {
     /// Whether the table exists.
-    pub table: bool,
+    pub(crate) table: bool,
     /// The table's chains.
-    pub chains: BTreeMap<Name, Chain>,
+    pub(crate) chains: BTreeMap<Name, Chain>,
     /// The table's session affinity sets.
-    pub sets: BTreeMap<Name, AffinitySet>,
+    pub(crate) sets: BTreeMap<Name, AffinitySet>,
     /// The table's sets and maps with fixed names.
-    pub containers: BTreeSet<Container>,
+    pub(crate) containers: BTreeSet<Container>,
     /// The elements of those sets and maps.
-    pub elements: BTreeMap<Slot, Element>,
+    pub(crate) elements: BTreeMap<Slot, Element>,
 }
 
 impl FakeKernel {
     /// Applies a transaction, or changes nothing if a step fails.
-    pub fn apply(&mut self, ops: &[Op]) -> Result<(), FakeError> {
+    pub(crate) fn apply(&mut self, ops: &[Op]) -> Result<(), FakeError> {
         let mut next = self.clone();
         for op in ops {
             next.step(op)?;
@@ -87,7 +88,7 @@ impl FakeKernel {
                 }
                 self.chains.remove(name);
             }
-            Op::AddRule { chain, rule } => {
+            Op::AddRule { chain, rule, .. } => {
                 for statement in &rule.statements {
                     self.check_references(statement)?;
                 }
@@ -103,6 +104,9 @@ impl FakeKernel {
                 {
                     return Err(FakeError::Exists(format!("{slot:?}")));
                 }
+            }
+            Op::AddSharedSet(_) | Op::AddSharedRule { .. } | Op::AddEntry(..) | Op::DeleteEntry(..) => {
+                return Err(FakeError::Missing("support for the shared layout".to_owned()));
             }
             Op::DeleteElement(element) => {
                 let slot = (element.container, element.key);

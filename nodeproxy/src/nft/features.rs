@@ -6,13 +6,13 @@ use service_api::address::Family;
 
 use super::{
     model::{
-        AffinitySet, Base, BaseKind, Chain, Container, Fragment, Hook, Op, PRIORITY_DSTNAT, PRIORITY_FILTER,
+        AffinitySet, Base, BaseKind, Chain, Container, Fragment, Hook, PRIORITY_DSTNAT, PRIORITY_FILTER,
         Rule, Side, Statement,
     },
+    op::Op,
     shared::Term,
-    step::Step,
 };
-use crate::{endpoint::Place, scheduler::Scheduler};
+use crate::{endpoint::EndpointAddress, scheduler::Scheduler};
 
 /// The table of the trials. It is never committed, and its name cannot collide with the table of any proxy.
 pub(super) const TRIAL_TABLE: &str = "kube-proxy/preflight";
@@ -20,7 +20,6 @@ const CHAIN: &str = "trial";
 
 /// A part of nftables that a kernel can be built without.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     /// Tables of the family, with filter chains and the built-in expressions.
     Tables,
@@ -94,9 +93,8 @@ impl Feature {
     }
 
     /// The trial of this feature: steps that the kernel accepts only if it has this feature. They follow [`trial_start`].
-    pub(super) fn trial(self, family: Family) -> Vec<Step> {
-        let rule = |statement| Step::Op(Op::AddRule { chain: CHAIN.into(), rule: Rule::new([statement]) });
-        let term = |term| Step::AddRule { chain: CHAIN.into(), terms: vec![term] };
+    pub(super) fn trial(self, family: Family) -> Vec<Op> {
+        let rule = |statement| Op::rule(CHAIN.into(), Rule::new([statement]), Scheduler::Random);
         match self {
             Self::Tables => {
                 let clients = AffinitySet { name: "clients".into(), timeout: 1 };
@@ -104,8 +102,8 @@ impl Feature {
                 let mut steps =
                     Vec::from(hooks.map(|hook| base_chain(BaseKind::Filter, hook, PRIORITY_FILTER)));
                 steps.extend([
-                    Op::AddContainer(Container::ServiceIps).into(),
-                    Op::AddAffinitySet(clients.clone()).into(),
+                    Op::AddContainer(Container::ServiceIps),
+                    Op::AddAffinitySet(clients.clone()),
                     rule(Statement::Marked(1)),
                     rule(Statement::Remember(clients.name)),
                     rule(Statement::ByAddress(Container::ServiceIps.name().into())),
@@ -118,37 +116,37 @@ impl Feature {
                 let ip = if family == Family::V4 { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
                 let hooks = [Hook::Prerouting, Hook::Output, Hook::Postrouting];
                 let mut steps = Vec::from(hooks.map(|hook| base_chain(BaseKind::Nat, hook, PRIORITY_DSTNAT)));
-                steps.push(rule(Statement::SendTo(Place { ip, port: 1 })));
+                steps.push(rule(Statement::SendTo(EndpointAddress { ip, port: 1 })));
                 steps
             }
             Self::Masquerade => vec![rule(Statement::Masquerade)],
             Self::Reject => vec![rule(Statement::Reject)],
-            Self::Numgen => vec![term(Term::OneIn(2))],
+            Self::Numgen => vec![Op::AddSharedRule { chain: CHAIN.into(), terms: vec![Term::OneIn(2)] }],
             Self::Fib => vec![rule(Statement::AddressIsLocal(Side::Destination))],
             Self::Hash => {
                 // With two targets, the rule has a map of ranges.
                 let chains = ["first", "second"];
-                let mut steps = Vec::from(chains.map(|name| Step::Op(Op::AddChain(Chain::new(name, [])))));
-                steps.push(Step::AddScheduledRule {
+                let mut steps = Vec::from(chains.map(|name| Op::AddChain(Chain::new(name, []))));
+                steps.push(Op::AddRule {
                     chain: CHAIN.into(),
                     rule: Rule::new([Statement::GotoOneOf(chains.map(Into::into).into())]),
                     scheduler: Scheduler::SourceHash,
                 });
                 steps
             }
-            Self::Redirect => vec![term(Term::RedirectPing)],
+            Self::Redirect => vec![rule(Statement::RedirectPing)],
         }
     }
 }
 
 /// The steps that precede the trials.
-pub(super) fn trial_start() -> Vec<Step> {
-    vec![Op::AddTable.into(), Op::AddChain(Chain::new(CHAIN, [])).into()]
+pub(super) fn trial_start() -> Vec<Op> {
+    vec![Op::AddTable, Op::AddChain(Chain::new(CHAIN, []))]
 }
 
-fn base_chain(kind: BaseKind, hook: Hook, priority: i32) -> Step {
+fn base_chain(kind: BaseKind, hook: Hook, priority: i32) -> Op {
     let base = Some(Base { kind, hook, priority });
-    Op::AddChain(Chain { base, ..Chain::new(format!("{kind:?}-{hook:?}"), []) }).into()
+    Op::AddChain(Chain { base, ..Chain::new(format!("{kind:?}-{hook:?}"), []) })
 }
 
 /// The kernel options of these features, as a list for messages.

@@ -15,31 +15,27 @@ use super::{
     wire::{RawVerdict, Snapshot},
 };
 use crate::{
-    endpoint::{Place, ServiceKey},
+    endpoint::{EndpointAddress, ServiceKey},
     names::Name,
 };
 
 /// An address and port of a Service, or one of its node ports, as the kernel has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Frontend {
     /// The family of the table.
     pub family: Family,
     /// [`Key::AddressAndPort`], or [`Key::Port`] for a node port.
     pub key: Key,
     /// The endpoints to which connections go. If there are none, connections are rejected or dropped.
-    pub endpoints: BTreeSet<Place>,
+    pub endpoints: BTreeSet<EndpointAddress>,
     /// The endpoints for external clients, under `externalTrafficPolicy: Local`.
-    pub external: Option<BTreeSet<Place>>,
+    pub external: Option<BTreeSet<EndpointAddress>>,
 }
 
 /// The frontends of `service` in the calling thread's network namespace. Empty if the kernel has no rules for the Service.
-pub fn service_endpoints(service: &ServiceKey, families: &[Family]) -> Result<Vec<Frontend>, RunError> {
-    service_endpoints_of(None, service, families)
-}
-
-/// Like [`service_endpoints`], for the proxy with this `--service-proxy-name`.
-pub fn service_endpoints_of(
+///
+/// `proxy_name` is the value of `--service-proxy-name`.
+pub fn service_endpoints(
     proxy_name: Option<&str>,
     service: &ServiceKey,
     families: &[Family],
@@ -130,13 +126,13 @@ fn collect_endpoints(
 /// Formats frontends as a table with a header.
 pub fn table(frontends: &[Frontend]) -> String {
     let mut rows = vec![("FRONTEND".to_owned(), "CLIENTS", "ENDPOINTS".to_owned())];
-    let list = |endpoints: &BTreeSet<Place>| {
-        let endpoints: Vec<String> = endpoints.iter().map(Place::to_string).collect();
+    let list = |endpoints: &BTreeSet<EndpointAddress>| {
+        let endpoints: Vec<String> = endpoints.iter().map(EndpointAddress::to_string).collect();
         if endpoints.is_empty() { "<none>".to_owned() } else { endpoints.join(",") }
     };
     for frontend in frontends {
         let name = match frontend.key {
-            Key::AddressAndPort(ip, protocol, port) => format!("{}/{protocol}", Place { ip, port }),
+            Key::AddressAndPort(ip, protocol, port) => format!("{}/{protocol}", EndpointAddress { ip, port }),
             Key::Port(protocol, port) => format!("<{}-node>:{port}/{protocol}", frontend.family),
             Key::Address(_) | Key::Connection(..) => continue,
         };

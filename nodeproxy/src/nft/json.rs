@@ -10,16 +10,15 @@ use super::{
         BaseKind, Chain, Container, Element, Key, KeyShape, Rule, Side, Statement, Verdict, family_word,
     },
     render::{hook_word, icmp_word},
-    step::PING_CHAIN,
 };
 use crate::{
-    endpoint::Place,
+    endpoint::EndpointAddress,
     names::{Name, TABLE, TABLE_COMMENT},
     scheduler::{SEED, Scheduler, Slots},
 };
 
 /// All tables as one document.
-pub fn tables(tables: &[(Family, Table)]) -> String {
+pub(crate) fn tables(tables: &[(Family, Table)]) -> String {
     let mut items = vec![json!({"metainfo": {"json_schema_version": 1}})];
     for (family, table) in tables {
         items.extend(objects(table, *family));
@@ -47,7 +46,6 @@ fn objects(table: &Table, family: Family) -> Vec<Value> {
     chains.sort_by_key(|(chain, _)| &chain.name);
     items.extend(chains.iter().map(|(chain, _)| chain_object(chain, family)));
     for (chain, scheduler) in chains {
-        items.extend((&*chain.name == PING_CHAIN).then(|| ping_rule(family)));
         items.extend(chain.rules.iter().map(|rule| rule_object(chain, rule, family, scheduler)));
     }
     let mut elements: Vec<&Element> = table.elements().collect();
@@ -131,18 +129,16 @@ fn goto(chain: &Name) -> Value {
     json!({"goto": {"target": chain.as_ref()}})
 }
 
-fn ping_rule(family: Family) -> Value {
-    let kind = json!({"payload": {"protocol": icmp_word(family), "field": "type"}});
-    let statements = json!([matches("==", kind, json!("echo-request")), {"redirect": null}]);
-    add(
-        "rule",
-        json!({"family": family_word(family), "table": TABLE, "chain": PING_CHAIN, "expr": statements}),
-    )
-}
-
 fn rule_object(chain: &Chain, rule: &Rule, family: Family, scheduler: Scheduler) -> Value {
-    let statements: Vec<Value> =
-        rule.statements.iter().map(|statement| statement_json(statement, family, scheduler)).collect();
+    let mut statements = Vec::new();
+    for statement in &rule.statements {
+        // For `nft`, the match of an echo request is a statement of its own.
+        if *statement == Statement::RedirectPing {
+            let kind = json!({"payload": {"protocol": icmp_word(family), "field": "type"}});
+            statements.push(matches("==", kind, json!("echo-request")));
+        }
+        statements.push(statement_json(statement, family, scheduler));
+    }
     let mut object = json!({"family": family_word(family), "table": TABLE, "chain": chain.name.as_ref(),
         "expr": statements});
     if let Some(comment) = rule.comment {
@@ -258,16 +254,21 @@ fn terminal_statement(statement: &Statement, family: Family, scheduler: Schedule
         Statement::ByPort(map) => {
             json!({"vmap": {"key": {"concat": [meta("l4proto"), port()]}, "data": format!("@{map}")}})
         }
-        Statement::SendToOneOf(places) => {
-            let value = |place: &Place| json!({"concat": [place.ip.to_string(), place.port]});
-            let map = json!({"map": slot_map(&scheduler.endpoint_slots(places), value, family, scheduler)});
+        Statement::SendToOneOf(endpoints) => {
+            let value =
+                |endpoint: &EndpointAddress| json!({"concat": [endpoint.ip.to_string(), endpoint.port]});
+            let map =
+                json!({"map": slot_map(&scheduler.endpoint_slots(endpoints), value, family, scheduler)});
             json!({"dnat": {"family": family_word(family), "addr": map}})
         }
         Statement::GotoOneOf(chains) => {
             json!({"vmap": slot_map(&scheduler.chain_slots(chains), goto, family, scheduler)})
         }
-        Statement::SendTo(place) => json!({"dnat": {"addr": place.ip.to_string(), "port": place.port}}),
+        Statement::SendTo(endpoint) => {
+            json!({"dnat": {"addr": endpoint.ip.to_string(), "port": endpoint.port}})
+        }
         Statement::Masquerade => json!({"masquerade": {"flags": "fully-random"}}),
+        Statement::RedirectPing => json!({"redirect": null}),
         Statement::Reject => json!({"reject": null}),
         Statement::Jump(chain) => json!({"jump": {"target": chain.as_ref()}}),
         Statement::Goto(chain) => goto(chain),

@@ -3,16 +3,17 @@
 //! This module defines the model of one table. [`crate::plan`] builds that model from Services.
 
 pub mod diff;
-pub mod fake;
+#[cfg(test)]
+pub(crate) mod fake;
 pub mod features;
 pub mod inspect;
-pub mod json;
+pub(crate) mod json;
 pub mod model;
 mod monitor;
 pub mod netlink;
+pub mod op;
 pub mod render;
 pub mod run;
 pub(crate) mod shared;
-pub(crate) mod step;
 pub mod trace;
 pub mod wire;

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use service_api::address::Family;
 
 use crate::{
-    endpoint::{Place, Protocol},
+    endpoint::{EndpointAddress, Protocol},
     names::Name,
 };
 
@@ -24,7 +24,7 @@ pub enum Side {
 
 impl Side {
     /// `saddr` or `daddr`.
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Source => "saddr",
             Self::Destination => "daddr",
@@ -89,13 +89,15 @@ pub enum Statement {
     /// Looks up the protocol and port in a verdict map. Continues if the map has no such element.
     ByPort(Name),
     /// Rewrites the destination to one of these endpoints, chosen at random.
-    SendToOneOf(Vec<Place>),
+    SendToOneOf(Vec<EndpointAddress>),
     /// Goes to one of these chains, chosen at random.
     GotoOneOf(Vec<Name>),
     /// Rewrites the destination.
-    SendTo(Place),
+    SendTo(EndpointAddress),
     /// Rewrites the source to the address of the outgoing interface, with a random port.
     Masquerade,
+    /// Redirects an ICMP echo request to the node. Any other packet does not match.
+    RedirectPing,
     /// Rejects the packet with an error reply.
     Reject,
     /// Drops the packet silently.
@@ -110,20 +112,20 @@ pub enum Statement {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Rule {
     /// The statements, in order.
-    pub statements: Vec<Statement>,
+    pub(crate) statements: Vec<Statement>,
     /// The comment that explains the rule.
-    pub comment: Option<&'static str>,
+    pub(crate) comment: Option<&'static str>,
 }
 
 impl Rule {
     /// Creates a rule with these statements.
-    pub fn new(statements: impl Into<Vec<Statement>>) -> Self {
+    pub(crate) fn new(statements: impl Into<Vec<Statement>>) -> Self {
         Self { statements: statements.into(), comment: None }
     }
 
     /// Adds a comment to the rule.
     #[must_use]
-    pub const fn because(mut self, comment: &'static str) -> Self {
+    pub(crate) const fn with_comment(mut self, comment: &'static str) -> Self {
         self.comment = Some(comment);
         self
     }
@@ -131,18 +133,18 @@ impl Rule {
 
 /// The type, hook and priority of a base chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Base {
+pub(crate) struct Base {
     /// The chain's type.
-    pub kind: BaseKind,
+    pub(crate) kind: BaseKind,
     /// The netfilter hook to which the chain is attached.
-    pub hook: Hook,
+    pub(crate) hook: Hook,
     /// The order among the chains of the hook. Lower values run first.
-    pub priority: i32,
+    pub(crate) priority: i32,
 }
 
 /// The type of a base chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum BaseKind {
+pub(crate) enum BaseKind {
     /// Accepts, drops or rejects packets.
     Filter,
     /// Rewrites the addresses of a connection's first packet.
@@ -151,7 +153,7 @@ pub enum BaseKind {
 
 /// The netfilter hook of a base chain. The numbers are the kernel's (`enum nf_inet_hooks`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Hook {
+pub(crate) enum Hook {
     /// All incoming packets.
     Prerouting = 0,
     /// Incoming packets for this machine.
@@ -165,15 +167,15 @@ pub enum Hook {
 }
 
 /// The priority of destination NAT (`NF_IP_PRI_NAT_DST`).
-pub const PRIORITY_DSTNAT: i32 = -100;
+pub(crate) const PRIORITY_DSTNAT: i32 = -100;
 /// The priority of filters (`NF_IP_PRI_FILTER`).
-pub const PRIORITY_FILTER: i32 = 0;
+pub(crate) const PRIORITY_FILTER: i32 = 0;
 /// The priority of source NAT (`NF_IP_PRI_NAT_SRC`).
-pub const PRIORITY_SRCNAT: i32 = 100;
+pub(crate) const PRIORITY_SRCNAT: i32 = 100;
 
 /// When a table's NAT rules run, relative to the NAT rules of other programs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum NatOrder {
+pub enum NatOrder {
     /// At the priorities of iptables, like kube-proxy's mode `nftables`. At equal priority, the kernel runs the newer chain first.
     #[default]
     Standard,
@@ -185,18 +187,18 @@ pub(crate) enum NatOrder {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
     /// The chain's name.
-    pub name: Name,
+    pub(crate) name: Name,
     /// The comment that explains the chain.
-    pub comment: Option<&'static str>,
+    pub(crate) comment: Option<&'static str>,
     /// The hook of a base chain, or `None` for a chain that is reached only from other chains.
-    pub base: Option<Base>,
+    pub(crate) base: Option<Base>,
     /// The rules, in order.
-    pub rules: Vec<Rule>,
+    pub(crate) rules: Vec<Rule>,
 }
 
 impl Chain {
     /// Creates a regular chain, which is reached only from other chains.
-    pub fn new(name: impl Into<Name>, rules: impl Into<Vec<Rule>>) -> Self {
+    pub(crate) fn new(name: impl Into<Name>, rules: impl Into<Vec<Rule>>) -> Self {
         Self { name: name.into(), comment: None, base: None, rules: rules.into() }
     }
 }
@@ -224,7 +226,7 @@ pub enum Container {
 
 /// The fields of a container's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum KeyShape {
+pub(crate) enum KeyShape {
     /// An address.
     Address,
     /// An address, a protocol and a port.
@@ -237,7 +239,7 @@ pub enum KeyShape {
 
 impl Container {
     /// All containers, in the order in which they are created.
-    pub const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::HairpinConnections,
         Self::ClusterIps,
         Self::NodePortIps,
@@ -249,7 +251,7 @@ impl Container {
     ];
 
     /// The container's name in nftables.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::ClusterIps => "cluster-ips",
             Self::NodePortIps => "nodeport-ips",
@@ -263,12 +265,12 @@ impl Container {
     }
 
     /// Returns the container with this name.
-    pub fn by_name(name: &str) -> Option<Self> {
+    pub(crate) fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|container| container.name() == name)
     }
 
     /// The container's comment in nftables.
-    pub const fn comment(self) -> &'static str {
+    pub(crate) const fn comment(self) -> &'static str {
         match self {
             Self::ClusterIps => "Active ClusterIPs",
             Self::NodePortIps => "IPs that accept NodePort traffic",
@@ -284,7 +286,7 @@ impl Container {
     }
 
     /// The fields of the container's keys.
-    pub const fn shape(self) -> KeyShape {
+    pub(crate) const fn shape(self) -> KeyShape {
         match self {
             Self::ClusterIps | Self::NodePortIps => KeyShape::Address,
             Self::HairpinConnections => KeyShape::Connection,
@@ -294,7 +296,7 @@ impl Container {
     }
 
     /// Whether the container is a verdict map rather than a set.
-    pub const fn is_map(self) -> bool {
+    pub(crate) const fn is_map(self) -> bool {
         matches!(
             self,
             Self::ServiceIps
@@ -321,7 +323,7 @@ pub enum Key {
 
 /// The verdict of a map element.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// Drops the packet silently.
     Drop,
     /// Continues in a chain without returning.
@@ -332,69 +334,37 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Element {
     /// The set or map that holds the element.
-    pub container: Container,
+    pub(crate) container: Container,
     /// The element's key.
-    pub key: Key,
+    pub(crate) key: Key,
     /// The verdict, if the container is a map.
-    pub verdict: Option<Verdict>,
+    pub(crate) verdict: Option<Verdict>,
     /// The element's comment.
-    pub comment: Option<Name>,
+    pub(crate) comment: Option<Name>,
 }
 
 /// A set that records the clients of an endpoint for session affinity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AffinitySet {
     /// The set's name.
-    pub name: Name,
+    pub(crate) name: Name,
     /// How long a client stays in the set, in seconds.
-    pub timeout: u32,
+    pub(crate) timeout: u32,
 }
 
 /// A part of a table: either the part for one Service, or the base that all Services share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Fragment {
+pub(crate) struct Fragment {
     /// Chains.
-    pub chains: Vec<Chain>,
+    pub(crate) chains: Vec<Chain>,
     /// Session affinity sets.
-    pub affinity: Vec<AffinitySet>,
+    pub(crate) affinity: Vec<AffinitySet>,
     /// Elements of the containers.
-    pub elements: Vec<Element>,
-}
-
-/// One step of a transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Op {
-    /// Creates the table unless it exists.
-    AddTable,
-    /// Deletes the table with all its contents.
-    DeleteTable,
-    /// Creates a container unless it exists.
-    AddContainer(Container),
-    /// Creates a session affinity set.
-    AddAffinitySet(AffinitySet),
-    /// Deletes a set.
-    DeleteSet(Name),
-    /// Creates a chain with its comment and hook, but without rules, unless it exists.
-    AddChain(Chain),
-    /// Removes all rules of a chain.
-    FlushChain(Name),
-    /// Deletes a chain. It must be empty, and nothing may refer to it.
-    DeleteChain(Name),
-    /// Adds a rule at the end of a chain.
-    AddRule {
-        /// The chain.
-        chain: Name,
-        /// The rule.
-        rule: Rule,
-    },
-    /// Adds an element.
-    AddElement(Element),
-    /// Deletes an element. Only its container and key are used.
-    DeleteElement(Element),
+    pub(crate) elements: Vec<Element>,
 }
 
 /// Returns the keyword of a family in rules: `ip` or `ip6`.
-pub const fn family_word(family: Family) -> &'static str {
+pub(crate) const fn family_word(family: Family) -> &'static str {
     match family {
         Family::V4 => "ip",
         Family::V6 => "ip6",

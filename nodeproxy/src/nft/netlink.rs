@@ -11,11 +11,10 @@ use service_api::address::Family;
 pub use super::monitor::Notifications;
 use super::{
     features::{Feature, TRIAL_TABLE, trial_start},
-    model::Op,
     monitor::Monitor,
-    run::{Interference, Kernel, RunError, Transaction, means_unsupported},
+    op::Op,
+    run::{Interference, Kernel, RunError, means_unsupported},
     shared::SharedSet,
-    step::Step,
     wire::{
         AnonymousSetNames, Kind, Snapshot, Socket, SocketError, encode, encode_trial, family_number,
         generation_of, is_our_table, message, of_family,
@@ -23,7 +22,7 @@ use super::{
 };
 use crate::{
     names::{self, Name},
-    switch::BooleanSysctl,
+    sysctl::BooleanSysctl,
 };
 
 /// `NLM_F_DUMP`.
@@ -49,7 +48,7 @@ pub struct Netlink {
 }
 
 fn request_error(error: SocketError) -> RunError {
-    RunError::from_step(error, None)
+    RunError::from_socket(error, None)
 }
 
 impl Netlink {
@@ -103,7 +102,7 @@ impl Netlink {
 
     /// A handle that wakes a task when any nftables table changes. Must be called inside a Tokio runtime.
     pub fn notifications(&self) -> Result<Notifications, RunError> {
-        let denied = || RunError::NotAllowed(io::ErrorKind::PermissionDenied.into());
+        let denied = || RunError::PermissionDenied(io::ErrorKind::PermissionDenied.into());
         self.monitor.as_ref().ok_or_else(denied)?.notifications().map_err(|error| request_error(error.into()))
     }
 
@@ -149,7 +148,7 @@ impl Netlink {
             // An interrupted dump is not retried. A commit to any table interrupts a dump, so on a busy node the retries would never stop.
             // If the commit changed our table, the monitor has seen the commit, and another full sync follows.
             Err(SocketError::Disturbed) => Ok(()),
-            Err(SocketError::Refused { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(SocketError::Rejected { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result.map_err(request_error),
         }
     }
@@ -160,9 +159,9 @@ impl Netlink {
         steps.extend(features.iter().flat_map(|feature| feature.trial(family)));
         match self.socket.transact(&encode_trial(&steps, family, TRIAL_TABLE)) {
             Ok(()) => Ok(true),
-            Err(SocketError::Refused { source, .. }) if means_unsupported(&source) => Ok(false),
+            Err(SocketError::Rejected { source, .. }) if means_unsupported(&source) => Ok(false),
             // If the trial fails for another reason, assume that the features exist, so that a working kernel still gets its rules.
-            Err(SocketError::Refused { source, .. }) if source.kind() != io::ErrorKind::PermissionDenied => {
+            Err(SocketError::Rejected { source, .. }) if source.kind() != io::ErrorKind::PermissionDenied => {
                 tracing::debug!(error = %source, ?features, "cannot try kernel features");
                 Ok(true)
             }
@@ -188,12 +187,7 @@ impl Netlink {
 }
 
 impl Kernel for Netlink {
-    fn apply(&mut self, ops: &[Op], family: Family) -> Result<usize, RunError> {
-        let steps: Vec<Step> = ops.iter().cloned().map(Step::Op).collect();
-        self.commit(Transaction(&steps), family)
-    }
-
-    fn commit(&mut self, Transaction(steps): Transaction<'_>, family: Family) -> Result<usize, RunError> {
+    fn apply(&mut self, steps: &[Op], family: Family) -> Result<usize, RunError> {
         let names =
             self.names.entry(family).or_insert_with(|| AnonymousSetNames::avoiding(&std::iter::empty()));
         let (buffer, step_of_message) = encode(steps, family, &self.table, names);
@@ -204,14 +198,14 @@ impl Kernel for Netlink {
         self.drain_notifications(result.is_ok());
         result.map(|()| buffer.len()).map_err(|error| {
             let index = match &error {
-                SocketError::Refused { sequence, .. } => step_of_message.get(*sequence as usize),
+                SocketError::Rejected { sequence, .. } => step_of_message.get(*sequence as usize),
                 _ => None,
             };
             let step = index.and_then(|index| steps.get(*index as usize));
-            if matches!(step, Some(Step::AddEntry(..))) {
+            if matches!(step, Some(Op::AddEntry(..))) {
                 self.conflicted_families.insert(family);
             }
-            RunError::from_step(error, step)
+            RunError::from_socket(error, step)
         })
     }
 

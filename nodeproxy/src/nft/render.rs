@@ -14,7 +14,6 @@ use super::{
         Rule, Side, Statement, Verdict, family_word,
     },
     shared::{AFFINITY_CLIENTS, Entry, Field, SharedSet, Term},
-    step::PING_CHAIN,
 };
 use crate::{
     names::{TABLE, TABLE_COMMENT},
@@ -131,7 +130,6 @@ fn term_text(term: &Term, family: Family) -> String {
             format!("update @{} {{ {} timeout {timeout}s }}", set.name(), key(set, id))
         }
         Term::OneIn(count) => format!("numgen random mod {count} 0"),
-        Term::RedirectPing => format!("{} type echo-request redirect", icmp_word(family)),
     }
 }
 
@@ -186,7 +184,7 @@ fn key_text(key: Key) -> String {
 }
 
 /// Renders an element as `key comment "text" : verdict`.
-pub fn element_text(element: &Element) -> String {
+pub(crate) fn element_text(element: &Element) -> String {
     let mut text = key_text(element.key);
     if let Some(comment) = &element.comment {
         let _ = write!(text, " comment \"{comment}\"");
@@ -209,11 +207,8 @@ fn write_chain(out: &mut String, chain: &Chain, family: Family, scheduler: Sched
     if let Some(base) = chain.base {
         writeln!(out, "\t\t{}", base_text(base))?;
     }
-    if &*chain.name == PING_CHAIN {
-        writeln!(out, "\t\t{}", term_text(&Term::RedirectPing, family))?;
-    }
     for rule in &chain.rules {
-        writeln!(out, "\t\t{}", scheduled_rule_text(rule, family, scheduler))?;
+        writeln!(out, "\t\t{}", rule_text(rule, family, scheduler))?;
     }
     writeln!(out, "\t}}")
 }
@@ -227,7 +222,7 @@ fn base_text(base: Base) -> String {
 }
 
 /// The name of a hook in rules.
-pub const fn hook_word(hook: Hook) -> &'static str {
+pub(crate) const fn hook_word(hook: Hook) -> &'static str {
     match hook {
         Hook::Prerouting => "prerouting",
         Hook::Input => "input",
@@ -251,11 +246,7 @@ fn priority(base: Base) -> String {
 }
 
 /// A rule as `nft` prints it.
-pub fn rule_text(rule: &Rule, family: Family) -> String {
-    scheduled_rule_text(rule, family, Scheduler::Random)
-}
-
-fn scheduled_rule_text(rule: &Rule, family: Family, scheduler: Scheduler) -> String {
+fn rule_text(rule: &Rule, family: Family, scheduler: Scheduler) -> String {
     let mut texts: Vec<String> =
         rule.statements.iter().map(|statement| statement_text(statement, family, scheduler)).collect();
     if let Some(comment) = rule.comment {
@@ -296,9 +287,9 @@ fn statement_text(statement: &Statement, family: Family, scheduler: Scheduler) -
         Statement::Remember(set) => format!("update @{set} {{ {ip} saddr }}"),
         Statement::ByAddress(map) => format!("{ip} daddr . meta l4proto . th dport vmap @{map}"),
         Statement::ByPort(map) => format!("meta l4proto . th dport vmap @{map}"),
-        Statement::SendToOneOf(places) => {
-            let slots = scheduler.endpoint_slots(places);
-            let elements = slots_text(&slots, |place| format!("{} . {}", place.ip, place.port));
+        Statement::SendToOneOf(endpoints) => {
+            let slots = scheduler.endpoint_slots(endpoints);
+            let elements = slots_text(&slots, |endpoint| format!("{} . {}", endpoint.ip, endpoint.port));
             format!("dnat {ip} addr . port to {} map {{ {elements} }}", choose_slot(slots.modulus()))
         }
         Statement::GotoOneOf(chains) => {
@@ -306,8 +297,9 @@ fn statement_text(statement: &Statement, family: Family, scheduler: Scheduler) -
             let elements = slots_text(&slots, |chain| format!("goto {chain}"));
             format!("{} vmap {{ {elements} }}", choose_slot(slots.modulus()))
         }
-        Statement::SendTo(place) => format!("dnat to {place}"),
+        Statement::SendTo(endpoint) => format!("dnat to {endpoint}"),
         Statement::Masquerade => "masquerade fully-random".to_owned(),
+        Statement::RedirectPing => format!("{} type echo-request redirect", icmp_word(family)),
         Statement::Reject => "reject".to_owned(),
         Statement::Drop => "drop".to_owned(),
         Statement::Jump(chain) => format!("jump {chain}"),

@@ -6,11 +6,12 @@ use service_api::address::Family;
 
 use super::{
     features::Feature,
-    model::{Op, Statement},
+    model::Statement,
+    op::Op,
     shared::Term,
-    step::Step,
     wire::{Snapshot, SocketError},
 };
+use crate::scheduler::Scheduler;
 
 /// Access to the proxy's nftables tables in a kernel. There is one table for each IP family.
 pub trait Kernel: Send {
@@ -22,16 +23,6 @@ pub trait Kernel: Send {
 
     /// Returns a counter that increases whenever any process changes any table.
     fn generation(&mut self) -> Result<u32, RunError>;
-
-    /// Like [`Self::apply`], but also for the steps that an [`Op`] cannot express. The default implementation rejects such steps.
-    fn commit(&mut self, transaction: Transaction<'_>, family: Family) -> Result<usize, RunError> {
-        let ops: Option<Vec<Op>> = transaction.0.iter().map(|step| step.op().cloned()).collect();
-        let lacks = || RunError::Lacks {
-            feature: "support for the shared layout, schedulers and assigned load balancer addresses",
-            source: io::ErrorKind::Unsupported.into(),
-        };
-        self.apply(&ops.ok_or_else(lacks)?, family)
-    }
 
     /// Whether another process changed the table since the last call. Returns `None` if notifications are unavailable. In that case, only
     /// [`Self::generation`] can reveal such a change.
@@ -50,10 +41,6 @@ pub trait Kernel: Send {
     }
 }
 
-/// Steps that a kernel applies atomically.
-#[derive(Debug, Clone, Copy)]
-pub struct Transaction<'a>(pub(crate) &'a [Step]);
-
 /// Whether another process changed the proxy's table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interference {
@@ -70,10 +57,10 @@ pub enum Interference {
 pub enum RunError {
     /// The process lacks the permission.
     #[error("access to nftables requires root or CAP_NET_ADMIN: {0}")]
-    NotAllowed(io::Error),
+    PermissionDenied(io::Error),
     /// The kernel lacks a feature.
     #[error("the kernel has no {feature}: {source}")]
-    Lacks {
+    Unsupported {
         /// The missing feature.
         feature: &'static str,
         /// The kernel's error.
@@ -81,7 +68,7 @@ pub enum RunError {
     },
     /// The table does not have the expected contents, because another process changed it.
     #[error("failed to {step}: {source}; {}", hint(*.needs))]
-    Differs {
+    Conflict {
         /// The step that failed.
         step: String,
         /// The kernel option that may be missing if the error persists.
@@ -91,7 +78,7 @@ pub enum RunError {
     },
     /// The kernel rejected a step.
     #[error("failed to {step}: {source}")]
-    Refused {
+    Rejected {
         /// The step.
         step: String,
         /// The kernel's error.
@@ -99,13 +86,13 @@ pub enum RunError {
     },
     /// The table belongs to another program.
     #[error(
-        "table {family} kube-proxy belongs to another program: {why}; remove it with `nft delete table {family} kube-proxy`"
+        "table {family} kube-proxy belongs to another program: {evidence}; remove it with `nft delete table {family} kube-proxy`"
     )]
     Foreign {
         /// `ip` or `ip6`.
         family: &'static str,
         /// The evidence that another program owns the table.
-        why: String,
+        evidence: String,
     },
     /// Communication with the kernel failed.
     #[error("nftables request failed: {0}")]
@@ -132,42 +119,38 @@ pub(super) fn means_unsupported(error: &io::Error) -> bool {
 }
 
 impl RunError {
-    /// Converts a socket error. `step` holds the step that caused the error, or is empty if no step caused it.
-    pub fn from_socket(error: SocketError, step: &[Op]) -> Self {
-        Self::from_step(error, step.first().cloned().map(Step::Op).as_ref())
-    }
-
-    pub(crate) fn from_step(error: SocketError, step: Option<&Step>) -> Self {
-        let SocketError::Refused { source, .. } = error else {
+    /// Converts a socket error. `step` is the step that caused the error, if any did.
+    pub(crate) fn from_socket(error: SocketError, step: Option<&Op>) -> Self {
+        let SocketError::Rejected { source, .. } = error else {
             return match error {
                 SocketError::Io(source) if source.raw_os_error() == Some(errno::EPROTONOSUPPORT) => {
-                    Self::Lacks { feature: "netfilter over netlink (CONFIG_NETFILTER_NETLINK)", source }
+                    Self::Unsupported { feature: "netfilter over netlink (CONFIG_NETFILTER_NETLINK)", source }
                 }
                 error => Self::Socket(error),
             };
         };
-        let text = step.map_or_else(|| "read the nftables ruleset".to_owned(), Step::to_string);
+        let text = step.map_or_else(|| "read the nftables ruleset".to_owned(), Op::to_string);
         match source.raw_os_error() {
-            Some(errno::EPERM | errno::EACCES) => Self::NotAllowed(source),
+            Some(errno::EPERM | errno::EACCES) => Self::PermissionDenied(source),
             // The kernel reports a missing module as `ENOENT`, just like a missing chain, so only the step can distinguish them.
             Some(errno::ENOENT | errno::EOPNOTSUPP) if step.and_then(required_feature).is_some() => {
-                Self::Lacks { feature: step.and_then(required_feature).unwrap_or_default(), source }
+                Self::Unsupported { feature: step.and_then(required_feature).unwrap_or_default(), source }
             }
             // No kernel subsystem handles requests of this kind.
             Some(errno::EINVAL | errno::EOPNOTSUPP) if step.is_none() => {
-                Self::Lacks { feature: "nftables (CONFIG_NF_TABLES, module nf_tables)", source }
+                Self::Unsupported { feature: "nftables (CONFIG_NF_TABLES, module nf_tables)", source }
             }
             Some(code @ (errno::ENOENT | errno::EEXIST | errno::EBUSY)) => {
                 let needs = step.filter(|_| code == errno::ENOENT).and_then(kernel_option_of_step);
-                Self::Differs { step: text, needs, source }
+                Self::Conflict { step: text, needs, source }
             }
-            _ => Self::Refused { step: text, source },
+            _ => Self::Rejected { step: text, source },
         }
     }
 
     /// Whether the error calls for a resync, because reading the table again may resolve the error.
-    pub const fn asks_for_a_look(&self) -> bool {
-        matches!(self, Self::Differs { .. })
+    pub(crate) const fn needs_resync(&self) -> bool {
+        matches!(self, Self::Conflict { .. })
     }
 
     /// Whether the transaction did not fit into the socket's send buffer.
@@ -176,12 +159,12 @@ impl RunError {
     }
 
     /// The error's label value in metrics.
-    pub const fn category(&self) -> &'static str {
+    pub(crate) const fn category(&self) -> &'static str {
         match self {
-            Self::NotAllowed(_) => "NotAllowed",
-            Self::Lacks { .. } => "Lacks",
-            Self::Differs { .. } => "Differs",
-            Self::Refused { .. } => "Refused",
+            Self::PermissionDenied(_) => "NotAllowed",
+            Self::Unsupported { .. } => "Lacks",
+            Self::Conflict { .. } => "Differs",
+            Self::Rejected { .. } => "Refused",
             Self::Foreign { .. } => "Foreign",
             Self::Socket(_) => "Socket",
         }
@@ -189,8 +172,8 @@ impl RunError {
 }
 
 /// Returns the kernel feature to blame if the kernel rejects this step as unsupported.
-fn required_feature(step: &Step) -> Option<&'static str> {
-    match step.op()? {
+fn required_feature(step: &Op) -> Option<&'static str> {
+    match step {
         Op::AddTable => Some("nftables for this family (CONFIG_NF_TABLES_IPV4, CONFIG_NF_TABLES_IPV6)"),
         Op::AddChain(chain) => chain.base.map(|_| "base chains of this kind (CONFIG_NFT_NAT)"),
         _ => None,
@@ -199,14 +182,15 @@ fn required_feature(step: &Step) -> Option<&'static str> {
 
 /// Returns the kernel option that a step uses in addition to tables and chains. The kernel reports the same error for a missing option as
 /// for a missing chain.
-fn kernel_option_of_step(step: &Step) -> Option<&'static str> {
+fn kernel_option_of_step(step: &Op) -> Option<&'static str> {
     match step {
-        Step::Op(Op::AddRule { rule, .. }) => rule.statements.iter().find_map(kernel_option_of_statement),
-        Step::AddScheduledRule { .. } => Some("CONFIG_NFT_NAT, CONFIG_NFT_NUMGEN or CONFIG_NFT_HASH"),
-        Step::AddRule { terms, .. } => terms.iter().find_map(|term| match term {
+        Op::AddRule { rule, scheduler: Scheduler::Random, .. } => {
+            rule.statements.iter().find_map(kernel_option_of_statement)
+        }
+        Op::AddRule { .. } => Some("CONFIG_NFT_NAT, CONFIG_NFT_NUMGEN or CONFIG_NFT_HASH"),
+        Op::AddSharedRule { terms, .. } => terms.iter().find_map(|term| match term {
             Term::Plain(statement) => kernel_option_of_statement(statement),
             Term::FrontendIn(_) => None,
-            Term::RedirectPing => Some("CONFIG_NFT_REDIR"),
             _ => Some("CONFIG_NFT_NAT or CONFIG_NFT_NUMGEN"),
         }),
         _ => None,
@@ -219,6 +203,7 @@ const fn kernel_option_of_statement(statement: &Statement) -> Option<&'static st
         Statement::SendToOneOf(_) => Some("CONFIG_NFT_NAT or CONFIG_NFT_NUMGEN"),
         Statement::GotoOneOf(_) => Some("CONFIG_NFT_NUMGEN"),
         Statement::Masquerade => Some("CONFIG_NFT_MASQ"),
+        Statement::RedirectPing => Some("CONFIG_NFT_REDIR"),
         Statement::Reject => Some("CONFIG_NFT_REJECT"),
         Statement::AddressIsLocal(_) => Some("CONFIG_NFT_FIB_IPV4 or CONFIG_NFT_FIB_IPV6"),
         Statement::ConnectionIsNew | Statement::ConnectionIsRewritten => Some("CONFIG_NFT_CT"),
@@ -247,7 +232,7 @@ mod tests {
 
     fn kernel_error(code: i32, step: &[Op]) -> RunError {
         let source = io::Error::from_raw_os_error(code);
-        RunError::from_socket(SocketError::Refused { sequence: 1, source }, step)
+        RunError::from_socket(SocketError::Rejected { sequence: 1, source }, step.first())
     }
 
     #[rstest]
@@ -255,15 +240,15 @@ mod tests {
     #[case::no_module(errno::ENOENT, nat_chain(), "CONFIG_NFT_NAT")]
     fn a_feature_that_the_kernel_lacks_is_named(#[case] code: i32, #[case] step: Op, #[case] name: &str) {
         let error = kernel_error(code, &[step]);
-        assert!(matches!(error, RunError::Lacks { .. }), "{error:?}");
+        assert!(matches!(error, RunError::Unsupported { .. }), "{error:?}");
         assert!(error.to_string().contains(name), "{error}");
-        assert!(!error.asks_for_a_look(), "a missing feature must not trigger a resync");
+        assert!(!error.needs_resync(), "a missing feature must not trigger a resync");
     }
 
     #[test]
     fn without_netfilter_the_kernel_option_is_named() {
         let error = io::Error::from_raw_os_error(errno::EPROTONOSUPPORT);
-        let error = RunError::from_socket(SocketError::Io(error), &[]);
+        let error = RunError::from_socket(SocketError::Io(error), None);
         assert!(error.to_string().contains("CONFIG_NETFILTER_NETLINK"), "{error}");
     }
 
@@ -285,10 +270,10 @@ mod tests {
         #[case] statement: Statement,
         #[case] name: Option<&str>,
     ) {
-        let step = [Op::AddRule { chain: "services".into(), rule: Rule::new([statement]) }];
+        let step = [Op::rule("services".into(), Rule::new([statement]), Scheduler::Random)];
         let error = kernel_error(errno::ENOENT, &step);
         assert!(
-            error.asks_for_a_look(),
+            error.needs_resync(),
             "ENOENT must trigger a resync, because another process may have removed the chain"
         );
         let text = error.to_string();
@@ -299,9 +284,9 @@ mod tests {
 
     #[test]
     fn other_kernel_errors_are_classified() {
-        assert!(matches!(kernel_error(errno::EPERM, &[Op::AddTable]), RunError::NotAllowed(_)));
+        assert!(matches!(kernel_error(errno::EPERM, &[Op::AddTable]), RunError::PermissionDenied(_)));
         let add = [Op::AddContainer(Container::ServiceIps)];
-        assert!(kernel_error(errno::EEXIST, &add).asks_for_a_look());
-        assert!(matches!(kernel_error(22, &add), RunError::Refused { .. }));
+        assert!(kernel_error(errno::EEXIST, &add).needs_resync());
+        assert!(matches!(kernel_error(22, &add), RunError::Rejected { .. }));
     }
 }

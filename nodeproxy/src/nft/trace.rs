@@ -14,7 +14,7 @@ use super::{
     shared::{FrontendKind, Route, SharedSet, Term},
 };
 use crate::{
-    endpoint::{Place, Protocol},
+    endpoint::{EndpointAddress, Protocol},
     names::Name,
 };
 
@@ -35,13 +35,13 @@ pub struct Packet {
 
 /// What happens to a packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Landing {
+pub enum TraceResult {
     /// The packet continues to its original destination, where there may be no listener.
     Unchanged,
     /// The packet's destination is rewritten.
     Sent {
         /// The new destination.
-        to: Place,
+        to: EndpointAddress,
         /// Whether the source is rewritten to the node's address.
         masqueraded: bool,
     },
@@ -72,7 +72,7 @@ enum Outcome {
     /// The packet returns to the chain that jumped here. This is also the outcome when a chain that was entered by `goto` reaches no
     /// verdict.
     Returns,
-    Final(Landing),
+    Final(TraceResult),
 }
 
 /// Whether a rule continues after one of its parts. If the rule stops, `Break` holds the outcome that it reached, if any.
@@ -106,7 +106,7 @@ impl<'a> Tracer<'a> {
     }
 
     /// Traces a packet. Each random choice takes the alternative with the index `pick`, modulo the number of alternatives.
-    pub fn send(&mut self, packet: Packet, pick: usize) -> Landing {
+    pub fn send(&mut self, packet: Packet, pick: usize) -> TraceResult {
         let is_locally_generated = packet.interface.is_none();
         let mut state = PacketState { packet, mark: 0, rewritten: false, masqueraded: false, pick };
         let first = if is_locally_generated { Hook::Output } else { Hook::Prerouting };
@@ -118,15 +118,15 @@ impl<'a> Tracer<'a> {
                 None if self.local.contains(&state.packet.destination) => Hook::Input,
                 None => Hook::Forward,
             };
-            if let Outcome::Final(landing) = self.run_hook(hook, &mut state) {
-                return landing;
+            if let Outcome::Final(result) = self.run_hook(hook, &mut state) {
+                return result;
             }
         }
         if state.rewritten {
-            let to = Place { ip: state.packet.destination, port: state.packet.port };
-            Landing::Sent { to, masqueraded: state.masqueraded }
+            let to = EndpointAddress { ip: state.packet.destination, port: state.packet.port };
+            TraceResult::Sent { to, masqueraded: state.masqueraded }
         } else {
-            Landing::Unchanged
+            TraceResult::Unchanged
         }
     }
 
@@ -139,8 +139,8 @@ impl<'a> Tracer<'a> {
             .collect();
         chains.sort_by_key(|chain| chain.base.map(|base| (base.priority, base.kind == BaseKind::Nat)));
         for chain in chains {
-            if let Some(Outcome::Final(landing)) = self.run_chain(&chain.name, state) {
-                return Outcome::Final(landing);
+            if let Some(Outcome::Final(result)) = self.run_chain(&chain.name, state) {
+                return Outcome::Final(result);
             }
         }
         Outcome::Continues
@@ -169,6 +169,8 @@ impl<'a> Tracer<'a> {
             return only_if(matches);
         }
         match statement {
+            // The traced packets are never echo requests.
+            Statement::RedirectPing => return only_if(false),
             Statement::Mark(bits) => state.mark |= bits,
             Statement::FlipMark(bits) => state.mark ^= bits,
             Statement::Remember(set) => {
@@ -204,7 +206,6 @@ impl<'a> Tracer<'a> {
                 Flow::Continue(())
             }
             // A traced packet is never ICMP.
-            Term::RedirectPing => only_if(false),
             Term::OneIn(count) => {
                 // Consecutive rules each offer one alternative. Decrementing `pick` after each miss makes the rule at that index match.
                 let index = state.pick % count as usize;
@@ -273,7 +274,7 @@ impl<'a> Tracer<'a> {
         match statement {
             Statement::ByAddress(map) | Statement::ByPort(map) => {
                 match self.element(map, key).and_then(|element| element.verdict.as_ref())? {
-                    Verdict::Drop => Some(Outcome::Final(Landing::Dropped)),
+                    Verdict::Drop => Some(Outcome::Final(TraceResult::Dropped)),
                     Verdict::Goto(chain) => Some(self.run_chain(chain, state).unwrap_or(Outcome::Returns)),
                 }
             }
@@ -283,25 +284,25 @@ impl<'a> Tracer<'a> {
                 Some(self.run_chain(chain, state).unwrap_or(Outcome::Returns))
             }
             Statement::Jump(chain) => self.run_chain(chain, state),
-            Statement::SendToOneOf(places) => {
-                let place = *places.get(state.pick % places.len().max(1))?;
-                Some(rewrite(state, place))
+            Statement::SendToOneOf(endpoints) => {
+                let endpoint = *endpoints.get(state.pick % endpoints.len().max(1))?;
+                Some(rewrite(state, endpoint))
             }
-            Statement::SendTo(place) => Some(rewrite(state, *place)),
+            Statement::SendTo(endpoint) => Some(rewrite(state, *endpoint)),
             Statement::Masquerade => {
                 state.masqueraded = true;
                 Some(Outcome::Continues)
             }
-            Statement::Reject => Some(Outcome::Final(Landing::Rejected)),
-            Statement::Drop => Some(Outcome::Final(Landing::Dropped)),
+            Statement::Reject => Some(Outcome::Final(TraceResult::Rejected)),
+            Statement::Drop => Some(Outcome::Final(TraceResult::Dropped)),
             _ => None,
         }
     }
 }
 
-const fn rewrite(state: &mut PacketState, place: Place) -> Outcome {
-    state.packet.destination = place.ip;
-    state.packet.port = place.port;
+const fn rewrite(state: &mut PacketState, endpoint: EndpointAddress) -> Outcome {
+    state.packet.destination = endpoint.ip;
+    state.packet.port = endpoint.port;
     state.rewritten = true;
     Outcome::Continues
 }

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use service_api::address::Family;
 
 use super::{View, layout::RuleLayout};
-use crate::config::{Mode, NodePortAddresses};
+use crate::config::Mode;
 use crate::nft::model::{
     Base, BaseKind, Chain, Container, Element, Fragment, Hook, Key, PRIORITY_DSTNAT, PRIORITY_FILTER,
     PRIORITY_SRCNAT, Rule, Side, Statement,
@@ -33,13 +33,10 @@ const PRE_DNAT: &str = "filter-prerouting-pre-dnat";
 const PRE_DNAT_PRIORITY_OFFSET: i32 = 10;
 
 /// Plans the chains that every table has. `cidrs` are the ranges from which cluster IPs are allocated.
-pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
-    plan_base_in(RuleLayout::KubeProxy, Mode::Nftables, view, cidrs, false)
-}
-
-/// Like [`plan_base`], for any rule layout and mode. `routes_loopback` is the value of `route_localnet`, which stays on after the proxy
+///
+/// `routes_loopback` is the value of `route_localnet`, which stays on after the proxy
 /// that enabled it has exited.
-pub(crate) fn plan_base_in(
+pub(crate) fn plan_base(
     layout: RuleLayout,
     mode: Mode,
     view: View<'_>,
@@ -76,7 +73,7 @@ pub(crate) fn plan_base_in(
         // mode `ipvs` masquerades this traffic even if it cannot recognize pods.
         if &*chain.name == "nat-output" && mode == Mode::Ipvs && view.pod_traffic(true).is_none() {
             let rule = Rule::new([to_cluster_ips(), Statement::Mark(view.settings.mark)]);
-            chain.rules.insert(0, rule.because("masquerade clusterIP traffic from the node"));
+            chain.rules.insert(0, rule.with_comment("masquerade clusterIP traffic from the node"));
         }
         if NAT_ENTRY_CHAINS.contains(&&*chain.name) {
             if layout == RuleLayout::Shared {
@@ -168,9 +165,7 @@ fn shared_chains(view: View<'_>, node_port_ips: Option<&[IpAddr]>) -> Vec<Chain>
 
 /// Whether node ports were requested on 127.0.0.0/8. That needs `route_localnet`, which IPv6 does not have.
 fn serves_loopback(view: View<'_>) -> bool {
-    view.family == Family::V4
-        && matches!(&view.settings.node_port_addresses, NodePortAddresses::In(nets)
-            if nets.iter().any(|net| net.addr().is_ipv4() && net.addr().is_loopback()))
+    view.family == Family::V4 && view.settings.localhost_node_ports
 }
 
 fn is_loopback(side: Side, family: Family, negated: bool) -> Statement {
@@ -192,7 +187,7 @@ fn loopback_guard() -> Rule {
         other_source,
         Statement::Drop,
     ])
-    .because("block incoming localnet connections")
+    .with_comment("block incoming localnet connections")
 }
 
 fn by_port(container: Container) -> Statement {
@@ -249,11 +244,11 @@ fn services(layout: RuleLayout, view: View<'_>, all_addresses: bool) -> Chain {
     let mark = Statement::Mark(view.settings.mark);
     let mut rules = Vec::new();
     if view.settings.masquerade_all {
-        rules.push(Rule::new([to_cluster_ips(), mark]).because("masquerade all clusterIP traffic"));
+        rules.push(Rule::new([to_cluster_ips(), mark]).with_comment("masquerade all clusterIP traffic"));
     } else if let Some(outside) = view.pod_traffic(true) {
         rules.push(
             Rule::new([to_cluster_ips(), outside, mark])
-                .because("masquerade clusterIP traffic from outside cluster"),
+                .with_comment("masquerade clusterIP traffic from outside cluster"),
         );
     }
     rules.push(by_address(Container::ServiceIps));
@@ -271,7 +266,7 @@ fn services(layout: RuleLayout, view: View<'_>, all_addresses: bool) -> Chain {
 /// `KUBE-FORWARD` would let it bypass the firewall.
 fn unmark_unused_ports(mark: u32) -> Rule {
     Rule::new([to_cluster_ips(), Statement::Marked(mark), Statement::FlipMark(mark)])
-        .because("do not masquerade unused ports of ClusterIPs")
+        .with_comment("do not masquerade unused ports of ClusterIPs")
 }
 
 /// A rule that applies `action` to packets for the addresses that serve node ports.
@@ -319,12 +314,12 @@ fn cluster_ips_check(mode: Mode, cidrs: &[IpNet]) -> Chain {
     if mode != Mode::Iptables {
         rules.push(
             Rule::new([to_cluster_ips(), Statement::Reject])
-                .because("Reject traffic to invalid ports of ClusterIPs"),
+                .with_comment("Reject traffic to invalid ports of ClusterIPs"),
         );
     }
     if mode == Mode::Nftables && !cidrs.is_empty() {
         let to = Statement::AddressIn { side: Side::Destination, negated: false, nets: cidrs.to_vec() };
-        rules.push(Rule::new([to, Statement::Drop]).because("Drop traffic to unallocated ClusterIPs"));
+        rules.push(Rule::new([to, Statement::Drop]).with_comment("Drop traffic to unallocated ClusterIPs"));
     }
     Chain::new(CLUSTER_IPS_CHECK, rules)
 }

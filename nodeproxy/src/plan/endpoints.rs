@@ -6,7 +6,7 @@ use service_api::address::Family;
 
 use crate::{
     config::Mode,
-    endpoint::Place,
+    endpoint::EndpointAddress,
     rank::Outcome,
     track::{EndpointInfo, NodeInfo, PortInfo, ServiceInfo, Slices},
 };
@@ -15,11 +15,11 @@ use crate::{
 ///
 /// The slices can list an address twice, for example while an endpoint moves between slices, or when a new pod reuses the address. A ready
 /// endpoint is then preferred, followed by an endpoint that is not terminating.
-pub fn of_port<'a>(
+pub(crate) fn of_port<'a>(
     slices: Option<&'a Slices>,
     port: &PortInfo,
     family: Family,
-) -> BTreeMap<Place, &'a EndpointInfo> {
+) -> BTreeMap<EndpointAddress, &'a EndpointInfo> {
     let rank =
         |endpoint: &EndpointInfo| (endpoint.ready, !endpoint.terminating, endpoint.serving, endpoint.local);
     let mut endpoints = BTreeMap::new();
@@ -30,7 +30,7 @@ pub fn of_port<'a>(
             .filter(|slice_port| slice_port.name == port.name && slice_port.protocol == port.protocol);
         for number in ports.map(|slice_port| slice_port.port) {
             for endpoint in &slice.endpoints {
-                let address = Place { ip: endpoint.ip, port: number };
+                let address = EndpointAddress { ip: endpoint.ip, port: number };
                 let best = endpoints.entry(address).or_insert(endpoint);
                 if rank(endpoint) >= rank(best) {
                     *best = endpoint;
@@ -62,15 +62,15 @@ pub(crate) fn outcome_from_outside(
 
 /// The endpoints of a port that a node uses.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Choice {
+pub(crate) struct Choice {
     /// The endpoints for the traffic policy `Cluster`.
-    pub cluster: Vec<Place>,
+    pub(crate) cluster: Vec<EndpointAddress>,
     /// The endpoints for the traffic policy `Local`.
-    pub local: Vec<Place>,
+    pub(crate) local: Vec<EndpointAddress>,
     /// The endpoints in `cluster` or `local` that are on this node.
-    pub here: Vec<Place>,
+    pub(crate) here: Vec<EndpointAddress>,
     /// Whether the port has a usable endpoint on any node.
-    pub any: bool,
+    pub(crate) any: bool,
 }
 
 impl Choice {
@@ -86,7 +86,7 @@ impl Choice {
 }
 
 /// Whether a port is reachable through a node port, an external IP or a load balancer, in addition to its cluster IP.
-pub fn from_outside(service: &ServiceInfo, port: &PortInfo) -> bool {
+pub(crate) fn from_outside(service: &ServiceInfo, port: &PortInfo) -> bool {
     port.node_port.is_some() || !service.vips.is_empty() || !service.external_ips.is_empty()
 }
 
@@ -96,8 +96,8 @@ pub fn from_outside(service: &ServiceInfo, port: &PortInfo) -> bool {
 ///
 /// Topology hints apply only if every ready endpoint has a hint and at least one hint names this node or its zone. Following incomplete
 /// hints would send all traffic to a few endpoints.
-pub fn choose(
-    endpoints: &BTreeMap<Place, &EndpointInfo>,
+pub(crate) fn choose(
+    endpoints: &BTreeMap<EndpointAddress, &EndpointInfo>,
     service: &ServiceInfo,
     port: &PortInfo,
     node: &NodeInfo,
@@ -117,7 +117,7 @@ pub fn choose(
         choice.any |= endpoints.values().any(|endpoint| endpoint.is_usable());
         choice.local = ready_or_terminating(endpoints, |endpoint| endpoint.local, |endpoint| endpoint.local);
     }
-    let local = |address: &&Place| endpoints.get(address).is_some_and(|endpoint| endpoint.local);
+    let local = |address: &&EndpointAddress| endpoints.get(address).is_some_and(|endpoint| endpoint.local);
     choice.here = choice.cluster.iter().chain(&choice.local).filter(local).copied().collect();
     choice.here.sort_unstable();
     choice.here.dedup();
@@ -127,16 +127,16 @@ pub fn choose(
 /// Returns the ready endpoints that match `wanted`. If there are none, returns the serving, terminating endpoints that match
 /// `terminating_wanted`.
 fn ready_or_terminating(
-    endpoints: &BTreeMap<Place, &EndpointInfo>,
+    endpoints: &BTreeMap<EndpointAddress, &EndpointInfo>,
     wanted: impl Fn(&EndpointInfo) -> bool,
     terminating_wanted: impl Fn(&EndpointInfo) -> bool,
-) -> Vec<Place> {
-    let places = |keep: &dyn Fn(&EndpointInfo) -> bool| -> Vec<Place> {
+) -> Vec<EndpointAddress> {
+    let addresses = |keep: &dyn Fn(&EndpointInfo) -> bool| -> Vec<EndpointAddress> {
         endpoints.iter().filter(|(_, endpoint)| keep(endpoint)).map(|(address, _)| *address).collect()
     };
-    let ready = places(&|endpoint| endpoint.ready && wanted(endpoint));
+    let ready = addresses(&|endpoint| endpoint.ready && wanted(endpoint));
     if ready.is_empty() {
-        places(&|endpoint| endpoint.serving && endpoint.terminating && terminating_wanted(endpoint))
+        addresses(&|endpoint| endpoint.serving && endpoint.terminating && terminating_wanted(endpoint))
     } else {
         ready
     }
@@ -151,7 +151,7 @@ enum Topology {
 }
 
 impl Topology {
-    fn of(endpoints: &BTreeMap<Place, &EndpointInfo>, node: &NodeInfo) -> Self {
+    fn of(endpoints: &BTreeMap<EndpointAddress, &EndpointInfo>, node: &NodeInfo) -> Self {
         let ready = || endpoints.values().filter(|endpoint| endpoint.ready);
         if ready().next().is_none() {
             return Self::Anywhere;

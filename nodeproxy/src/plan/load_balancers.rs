@@ -9,11 +9,9 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::base::ENDPOINTS_CHECK;
-use crate::nft::{
-    model::{Base, BaseKind, Chain, Hook, PRIORITY_DSTNAT, Rule, Side, Statement},
-    step::PING_CHAIN,
-};
+use crate::nft::model::{Base, BaseKind, Chain, Hook, PRIORITY_DSTNAT, Rule, Side, Statement};
 
+const PING: &str = "load-balancer/ping";
 const UNSERVED: &str = "load-balancer/unserved";
 /// A NAT chain that runs after the usual DNAT priority sees only the new connections that no proxy has translated.
 const PRIORITY: i32 = PRIORITY_DSTNAT + 10;
@@ -38,8 +36,8 @@ pub(crate) fn load_balancer_chains(addresses: &[IpAddr], can_redirect: bool) -> 
     let mut chains = Vec::new();
     let mut unserved = Vec::new();
     if can_redirect {
-        chains.push(Chain::new(PING_CHAIN, []));
-        unserved.push(Rule::new([Statement::Jump(PING_CHAIN.into())]));
+        chains.push(Chain::new(PING, [Rule::new([Statement::RedirectPing])]));
+        unserved.push(Rule::new([Statement::Jump(PING.into())]));
     }
     unserved.extend(
         [Statement::Jump(ENDPOINTS_CHECK.into()), Statement::Reject].map(|statement| Rule::new([statement])),

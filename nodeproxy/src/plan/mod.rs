@@ -12,15 +12,13 @@ mod service;
 
 use service_api::address::Family;
 
-pub use base::plan_base;
-pub(crate) use base::{NAT_ENTRY_CHAINS, plan_base_in, precede_iptables};
+pub(crate) use base::{NAT_ENTRY_CHAINS, plan_base, precede_iptables};
 pub(crate) use endpoints::outcome_from_outside;
-pub use endpoints::{Choice, choose, from_outside, of_port};
+pub(crate) use endpoints::{Choice, choose, from_outside, of_port};
 pub use layout::{RuleLayout, UnknownLayout};
 pub(crate) use load_balancers::load_balancer_chains;
-pub use owners::Owners;
-pub use service::plan_service;
-pub(crate) use service::plan_service_in;
+pub(crate) use owners::Owners;
+pub(crate) use service::plan_service;
 
 use crate::config::{LocalTraffic, NodeView, RuleSettings};
 use crate::names::Name;
@@ -28,13 +26,13 @@ use crate::nft::model::{Rule, Side, Statement};
 
 /// The inputs of the planner that are the same for all Services of a node and a family.
 #[derive(Debug, Clone, Copy)]
-pub struct View<'a> {
+pub(crate) struct View<'a> {
     /// The family of the table.
-    pub family: Family,
+    pub(crate) family: Family,
     /// The node.
-    pub node: &'a NodeView,
+    pub(crate) node: &'a NodeView,
     /// The settings for the rules.
-    pub settings: &'a RuleSettings,
+    pub(crate) settings: &'a RuleSettings,
 }
 
 impl View<'_> {
@@ -51,12 +49,12 @@ impl View<'_> {
             rules.extend(
                 self.pod_traffic(false)
                     .and_then(to_all)
-                    .map(|rule| rule.because("short-circuit pod traffic")),
+                    .map(|rule| rule.with_comment("short-circuit pod traffic")),
             );
-            rules.push(Rule::new([from_node.clone(), mark]).because("masquerade local traffic"));
-            rules.extend(to_all(from_node).map(|rule| rule.because("short-circuit local traffic")));
+            rules.push(Rule::new([from_node.clone(), mark]).with_comment("masquerade local traffic"));
+            rules.extend(to_all(from_node).map(|rule| rule.with_comment("short-circuit local traffic")));
         } else {
-            rules.push(Rule::new([mark]).because("masquerade"));
+            rules.push(Rule::new([mark]).with_comment("masquerade"));
         }
         let target = if policy_local { local } else { cluster };
         rules.extend(target.map(|chain| Rule::new([Statement::Goto(chain.clone())])));

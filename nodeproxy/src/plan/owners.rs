@@ -17,11 +17,11 @@ use crate::{
 ///
 /// The nftables [`Table`](crate::nft::diff::Table) applies the same order incrementally.
 #[derive(Debug)]
-pub struct Owners(HashMap<Key, (Rank, ServiceKey)>);
+pub(crate) struct Owners(HashMap<Key, (Rank, ServiceKey)>);
 
 impl Owners {
     /// Determines the owners of all frontends of one family.
-    pub fn of(cluster: &Cluster, family: Family) -> Self {
+    pub(crate) fn of(cluster: &Cluster, family: Family) -> Self {
         let mut owners = HashMap::new();
         for (key, service) in cluster.services() {
             let Some(cluster_ip) = service.cluster_ip(family) else { continue };
@@ -48,7 +48,7 @@ impl Owners {
     }
 
     /// Whether `service` gets the traffic to `frontend`.
-    pub fn owns(&self, service: &ServiceKey, frontend: Key) -> bool {
+    pub(crate) fn owns(&self, service: &ServiceKey, frontend: Key) -> bool {
         self.0.get(&frontend).is_some_and(|(_, owner)| owner == service)
     }
 }

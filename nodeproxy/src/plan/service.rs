@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     config::Mode,
-    endpoint::{Place, ServiceKey},
+    endpoint::{EndpointAddress, ServiceKey},
     names::{self, Name},
     nft::model::{AffinitySet, Chain, Container, Element, Fragment, Key, Rule, Side, Statement, Verdict},
     nft::shared::{AffinityChain, Policy, Route, SharedPart},
@@ -21,18 +21,9 @@ use crate::{
 const COMMENT_LIMIT: usize = 128;
 
 /// Plans the rules of a Service in one family. The result is empty if the Service has no cluster IP of that family.
-pub fn plan_service(
-    key: &ServiceKey,
-    service: &ServiceInfo,
-    slices: Option<&Slices>,
-    view: View<'_>,
-) -> Fragment {
-    plan_service_in(RuleLayout::KubeProxy, Mode::Nftables, key, service, slices, |_| false, view).0
-}
-
-/// Like [`plan_service`], for any rule layout and mode. `may_be_local` returns whether an endpoint's address may be on this node, although
-/// its `nodeName` does not say so.
-pub(crate) fn plan_service_in(
+///
+/// `may_be_local` returns whether an endpoint's address may be on this node, although its `nodeName` does not say so.
+pub(crate) fn plan_service(
     layout: RuleLayout,
     mode: Mode,
     key: &ServiceKey,
@@ -52,7 +43,7 @@ pub(crate) fn plan_service_in(
         // `externalTrafficPolicy: Local`, that also applies to another node's pod, which can connect to this node's port unmasqueraded.
         let others =
             choice.cluster.iter().filter(|endpoint| service.external_local || may_be_local(endpoint.ip));
-        let hairpins: BTreeSet<Place> = others.chain(&choice.here).copied().collect();
+        let hairpins: BTreeSet<EndpointAddress> = others.chain(&choice.here).copied().collect();
         for endpoint in &hairpins {
             set_elements.insert((
                 Container::HairpinConnections,
@@ -117,7 +108,7 @@ struct PortPlan<'a> {
     view: View<'a>,
     choice: Choice,
     /// The endpoints that this node may send to themselves.
-    hairpins: BTreeSet<Place>,
+    hairpins: BTreeSet<EndpointAddress>,
     /// Computed on demand: most ports have no chain in the shared layout.
     names: OnceCell<PortNames>,
 }
@@ -213,7 +204,7 @@ impl PortPlan<'_> {
     /// With session affinity, each endpoint has a set of its clients and a chain that adds the client to that set.
     fn add_endpoint_chains(&self, fragment: &mut Fragment) {
         let (RuleLayout::KubeProxy, Some(timeout)) = (self.layout, self.service.affinity) else { return };
-        let mut endpoint_addresses: Vec<Place> =
+        let mut endpoint_addresses: Vec<EndpointAddress> =
             self.choice.cluster.iter().chain(&self.choice.local).copied().collect();
         endpoint_addresses.sort_unstable();
         endpoint_addresses.dedup();
@@ -235,7 +226,7 @@ impl PortPlan<'_> {
         }
     }
 
-    fn endpoint_names(&self, endpoint: Place) -> (Name, Name) {
+    fn endpoint_names(&self, endpoint: EndpointAddress) -> (Name, Name) {
         let base = names::endpoint_base(self.key, self.port.protocol, &self.port.name, endpoint);
         (format!("endpoint-{base}").into(), format!("affinity-{base}").into())
     }
@@ -265,7 +256,7 @@ impl PortPlan<'_> {
     ///
     /// The last rule needs no map. A packet reaches it only while a transaction replaces the chain's rules: the packet still passes through
     /// the old rules, but the kernel has already emptied their map.
-    fn endpoint_selection_rules(&self, endpoint_addresses: &[Place]) -> Vec<Rule> {
+    fn endpoint_selection_rules(&self, endpoint_addresses: &[EndpointAddress]) -> Vec<Rule> {
         if self.service.affinity.is_none() {
             let choice = Statement::SendToOneOf(endpoint_addresses.to_vec());
             let fallback = endpoint_addresses.first().copied().map(Statement::SendTo);

@@ -9,13 +9,14 @@ use crate::{
     config::{LocalTraffic, Mode, NodePortAddresses, NodeView, RuleSettings},
     endpoint::{Protocol, ServiceKey},
     names,
+    nft::model::NatOrder,
     nft::{
         diff::{Change, Table},
         model::{Container, Key, Side, Statement},
-        trace::{Landing, Packet, Tracer},
+        trace::{Packet, TraceResult, Tracer},
     },
-    sync::Known,
-    track::{Cluster, Seen},
+    sync::PlanInputs,
+    track::{Cluster, WatchEvent},
 };
 
 /// A node `one` in zone `a` at 192.168.7.1, with pods in 10.7.0.0/24, and a Service `demo/web` at 10.96.0.1:80.
@@ -29,19 +30,19 @@ fn fixture(spec: &Value, endpoints: &Value) -> Fixture {
     let mut cluster = Cluster::new("one");
     let node = json!({"metadata": {"name": "one", "labels": {"topology.kubernetes.io/zone": "a"}},
         "status": {"addresses": [{"type": "InternalIP", "address": "192.168.7.1"}]}});
-    cluster.on_node(Seen::Object(serde_json::from_value(node).unwrap()));
+    cluster.on_node(WatchEvent::Object(serde_json::from_value(node).unwrap()));
     let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/12"]}});
-    cluster.on_cidr(Seen::Object(serde_json::from_value(cidr).unwrap()));
+    cluster.on_cidr(WatchEvent::Object(serde_json::from_value(cidr).unwrap()));
     let mut service = json!({"metadata": {"namespace": "demo", "name": "web"}, "status": {},
         "spec": {"clusterIPs": ["10.96.0.1"], "ports": [{"name": "http", "port": 80, "nodePort": 30080}]}});
     for (field, value) in spec.as_object().unwrap() {
         let part = if field == "loadBalancer" { "status" } else { "spec" };
         service[part][field] = value.clone();
     }
-    cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+    cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()));
     let slice = json!({"metadata": {"namespace": "demo", "name": "web-1", "labels": {"kubernetes.io/service-name": "web"}},
         "addressType": "IPv4", "ports": [{"name": "http", "port": 8080}], "endpoints": endpoints});
-    cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+    cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()));
     let node = NodeView { info: cluster.node().unwrap().clone(), interfaces: Vec::new() };
     let local_traffic = LocalTraffic::ClusterCidrs(vec!["10.7.0.0/16".parse().unwrap()]);
     Fixture { cluster, node, settings: RuleSettings { local_traffic, ..RuleSettings::default() } }
@@ -49,7 +50,11 @@ fn fixture(spec: &Value, endpoints: &Value) -> Fixture {
 
 impl Fixture {
     fn table(&self, layout: RuleLayout) -> Table {
-        Known { cluster: &self.cluster, node: &self.node, settings: &self.settings }.table(layout, Family::V4)
+        PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.settings }.table(
+            layout,
+            NatOrder::Standard,
+            Family::V4,
+        )
     }
 
     /// Returns the outcomes of a packet for every choice of endpoint. They must be the same in both layouts.
@@ -80,8 +85,8 @@ impl Fixture {
         let service = json!({"metadata": metadata, "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}},
             "spec": spec});
         let slice = json!({"metadata": metadata, "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": [{"addresses": ["10.7.5.5"]}]});
-        self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
-        self.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+        self.cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()));
+        self.cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()));
     }
 }
 
@@ -105,11 +110,11 @@ fn trace_packet(tracer: &mut Tracer<'_>, from: &str, to: &str, pick: usize) -> S
             .then(|| if from.starts_with("10.7.0.") { "cali1" } else { "eth0" }.to_owned()),
     };
     match tracer.send(packet, pick) {
-        Landing::Unchanged => "unchanged".to_owned(),
-        Landing::Rejected => "rejected".to_owned(),
-        Landing::Dropped => "dropped".to_owned(),
-        Landing::Sent { to, masqueraded: false } => to.ip.to_string(),
-        Landing::Sent { to, masqueraded: true } => format!("{} masqueraded", to.ip),
+        TraceResult::Unchanged => "unchanged".to_owned(),
+        TraceResult::Rejected => "rejected".to_owned(),
+        TraceResult::Dropped => "dropped".to_owned(),
+        TraceResult::Sent { to, masqueraded: false } => to.ip.to_string(),
+        TraceResult::Sent { to, masqueraded: true } => format!("{} masqueraded", to.ip),
     }
 }
 
@@ -408,7 +413,7 @@ fn the_usable_endpoint_is_chosen_among_duplicates_of_an_address(
 fn hairpin_traffic_is_masqueraded_for_an_address_in_the_pod_cidr_of_the_node() {
     let mut fixture = fixture(&json!({}), &json!([{"addresses": ["10.7.0.2"], "nodeName": "two"}]));
     let node = json!({"metadata": {"name": "one"}, "spec": {"podCIDRs": ["10.7.0.0/24"]}});
-    fixture.cluster.on_node(Seen::Object(serde_json::from_value(node).unwrap()));
+    fixture.cluster.on_node(WatchEvent::Object(serde_json::from_value(node).unwrap()));
     assert_eq!(fixture.all_outcomes("10.7.0.2", "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
 }
 
@@ -469,7 +474,7 @@ fn affinity_ids_do_not_depend_on_the_port_number() {
     let mut table = with_port(80).table(RuleLayout::Shared);
     let before: Vec<_> = table.shared_chains().collect();
     let Fixture { cluster, node, settings } = &with_port(81);
-    Known { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
+    PlanInputs { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
     assert_eq!(table.shared_chains().collect::<Vec<_>>(), before);
 }
 
@@ -484,7 +489,7 @@ fn external_traffic_to_loopback_is_dropped_while_route_localnet_is_on(
         &fixture(&json!({"type": "NodePort"}), &local_and_remote_endpoints());
     let mut table = Table::default();
     table.routes_loopback = routes_loopback;
-    Known { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
+    PlanInputs { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
     assert_eq!(trace_packet(&mut tracer(&table), OUTSIDE, "127.0.0.1:2222", 0), expected_outcome);
     assert_eq!(trace_packet(&mut tracer(&table), "127.0.0.1", "127.0.0.1:30080", 0), "unchanged");
 }
@@ -553,8 +558,13 @@ fn the_iptables_back_end_blocks_invalid_packets_and_loopback_as_in_kube_proxy(
     #[case] blocks: bool,
 ) {
     let Fixture { cluster, node, settings } = fixture(&json!({}), &json!([]));
-    let known = Known { cluster: &cluster.with_mode(mode), node: &node, settings: &settings };
-    let rules = crate::iptables::rules(known, Family::V4);
+    let inputs = PlanInputs { cluster: &cluster.with_mode(mode), node: &node, settings: &settings };
+    let rules = crate::iptables::render(
+        inputs,
+        Family::V4,
+        crate::iptables::Variant::default(),
+        &std::collections::BTreeSet::new(),
+    );
     assert_eq!(rules.contains("--ctstate INVALID -j DROP"), blocks, "{rules}");
     let node_port = rules.lines().find(|rule| rule.ends_with("--dport 30080 -j REJECT")).unwrap();
     assert!(node_port.contains(if blocks { "--dst-type LOCAL" } else { "-d 192.168.7.1 " }), "{node_port}");

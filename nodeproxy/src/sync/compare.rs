@@ -5,15 +5,15 @@ use std::collections::HashSet;
 use service_api::address::Family;
 
 use crate::{
-    conntrack::Front,
+    conntrack::FrontendAddress,
     endpoint::ServiceKey,
     names::{self, Name, TABLE_COMMENT},
     nft::{
         diff::{Table, add_chain},
-        model::{BaseKind, Chain, Container, Element, Op, family_word},
+        model::{BaseKind, Chain, Container, Element, family_word},
+        op::Op,
         run::RunError,
         shared::{Capacity, ENTRY_CHAIN, SharedSet},
-        step::Step,
         wire::{self, KernelChain, Snapshot, lower_step, raw_element},
     },
     plan::NAT_ENTRY_CHAINS,
@@ -25,7 +25,7 @@ const OBSOLETE_CHAINS: [&str; 3] = ["filter-prerouting", "filter-output-post-dna
 
 /// Fails if a process has locked the table, or if the table was created by a program other than this proxy or kube-proxy.
 pub(super) fn check_table_owner(snapshot: &Snapshot, family: Family) -> Result<(), RunError> {
-    let foreign = |evidence: String| Err(RunError::Foreign { family: family_word(family), why: evidence });
+    let foreign = |evidence: String| Err(RunError::Foreign { family: family_word(family), evidence });
     match &snapshot.table {
         Some((_, true)) => foreign("a running process owns it".to_owned()),
         Some((comment, false))
@@ -57,23 +57,23 @@ pub(super) fn set_types_match(snapshot: &Snapshot, family: Family) -> bool {
 #[derive(Default)]
 struct Phases {
     removals: Vec<Op>,
-    declarations: Vec<Step>,
-    contents: Vec<Step>,
+    declarations: Vec<Op>,
+    contents: Vec<Op>,
 }
 
 impl Phases {
-    fn into_steps(self) -> Vec<Step> {
-        self.removals.into_iter().map(Step::Op).chain(self.declarations).chain(self.contents).collect()
+    fn into_steps(self) -> Vec<Op> {
+        self.removals.into_iter().chain(self.declarations).chain(self.contents).collect()
     }
 }
 
 /// The objects that are in the kernel but not in the plan. The fields are in the order in which the objects are removed.
 pub(super) struct Leftovers {
     /// The steps that delete the leftover elements and flush `stale_chains`.
-    pub references: Vec<Step>,
-    pub endpoint_chains: Vec<Name>,
-    pub sets: Vec<Step>,
-    pub stale_chains: Vec<Name>,
+    pub(crate) references: Vec<Op>,
+    pub(crate) endpoint_chains: Vec<Name>,
+    pub(crate) sets: Vec<Op>,
+    pub(crate) stale_chains: Vec<Name>,
 }
 
 /// A comparison of the planned table with the kernel's table.
@@ -82,25 +82,27 @@ pub(super) struct Leftovers {
 /// `leave_shared_layout`, and `leftovers`.
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
-    pub planned: &'a Table,
-    pub actual: &'a Snapshot,
-    pub family: Family,
+    pub(crate) planned: &'a Table,
+    pub(crate) actual: &'a Snapshot,
+    pub(crate) family: Family,
 }
 
 impl Comparison<'_> {
     /// Returns the steps that create or correct the table, its fixed sets, and the chains that belong to no Service.
-    pub(super) fn base_steps(self) -> Vec<Step> {
+    pub(super) fn base_steps(self) -> Vec<Op> {
         let mut phases = Phases::default();
         if self.actual.table.is_none() {
-            phases.declarations.push(Op::AddTable.into());
+            phases.declarations.push(Op::AddTable);
         }
         let missing = |name: &str| !self.actual.sets.contains_key(name);
         let containers = Container::ALL.into_iter().filter(|container| missing(container.name()));
-        phases.declarations.extend(containers.map(|container| Step::Op(Op::AddContainer(container))));
+        phases.declarations.extend(containers.map(Op::AddContainer));
         if let Some(capacity) = self.planned.capacity {
-            phases.declarations.extend(SharedSet::all().filter(|set| missing(set.name())).map(Step::AddSet));
+            phases
+                .declarations
+                .extend(SharedSet::all().filter(|set| missing(set.name())).map(Op::AddSharedSet));
             for chain in capacity.chains() {
-                let rules = Step::shared_rules(&chain.name, chain.rules).collect();
+                let rules = Op::shared_rules(&chain.name, chain.rules).collect();
                 self.add_chain_steps(&Chain::new(chain.name, []), rules, false, &mut phases);
             }
         }
@@ -111,7 +113,7 @@ impl Comparison<'_> {
 
     /// Returns the steps that stop sending packets to the shared maps. During a change of layout, those maps serve each Service until it
     /// has its own chains.
-    pub(super) fn leave_shared_layout(self) -> Vec<Step> {
+    pub(super) fn leave_shared_layout(self) -> Vec<Op> {
         let mut phases = Phases::default();
         self.add_base_chain_steps(true, &mut phases);
         phases.into_steps()
@@ -124,40 +126,38 @@ impl Comparison<'_> {
             self.planned.capacity.is_none() && self.actual.chains.contains_key(ENTRY_CHAIN);
         for chain in &self.planned.base().chains {
             if deferred == (leaves_shared_layout && NAT_ENTRY_CHAINS.contains(&&*chain.name)) {
-                self.add_chain_steps(chain, Step::rules(chain, Scheduler::Random).collect(), false, phases);
+                self.add_chain_steps(chain, Op::rules(chain, Scheduler::Random).collect(), false, phases);
             }
         }
     }
 
     /// Returns the steps that create or correct everything that one Service needs. No other Service depends on these steps.
-    pub(super) fn service_steps(self, key: &ServiceKey) -> Vec<Step> {
+    pub(super) fn service_steps(self, key: &ServiceKey) -> Vec<Op> {
         let Some(part) = self.planned.part(key) else { return Vec::new() };
         let mut phases = Phases::default();
         let mut recreated = false;
-        for set in &part.rules.fragment.affinity {
+        for set in &part.fragment.affinity {
             let actual = self.actual.sets.get(&set.name);
             if actual.is_none_or(|actual| actual.timeout != set.timeout) {
                 recreated |= actual.is_some();
-                phases.declarations.extend(actual.map(|_| Step::Op(Op::DeleteSet(set.name.clone()))));
-                phases.declarations.push(Op::AddAffinitySet(set.clone()).into());
+                phases.declarations.extend(actual.map(|_| Op::DeleteSet(set.name.clone())));
+                phases.declarations.push(Op::AddAffinitySet(set.clone()));
             }
         }
         if recreated {
-            phases
-                .removals
-                .extend(self.unplanned_policy_chains(&part.rules.fragment.chains).map(Op::FlushChain));
+            phases.removals.extend(self.unplanned_policy_chains(&part.fragment.chains).map(Op::FlushChain));
         }
-        for chain in &part.rules.fragment.chains {
+        for chain in &part.fragment.chains {
             let rules = match part.shared.affinity_chain(&chain.name) {
-                Some(affinity) => Step::shared_rules(&chain.name, affinity.rules()).collect(),
-                None => Step::rules(chain, part.scheduler).collect(),
+                Some(affinity) => Op::shared_rules(&chain.name, affinity.rules()).collect(),
+                None => Op::rules(chain, part.scheduler).collect(),
             };
             self.add_chain_steps(chain, rules, recreated, &mut phases);
         }
-        self.add_element_steps(&part.rules.fragment.elements, &mut phases);
+        self.add_element_steps(&part.fragment.elements, &mut phases);
         for route in &part.shared.routes {
             if self.planned.route(route.frontend).is_some_and(|owner| owner.service == *key) {
-                phases.contents.extend(Step::entries(
+                phases.contents.extend(Op::entries(
                     route.frontend,
                     self.actual.entries_of(route.frontend),
                     &route.entries(),
@@ -181,15 +181,15 @@ impl Comparison<'_> {
     }
 
     /// Adds the steps that give `chain` these rules. With `rewrite`, the rules are replaced even if the kernel already has the same rules.
-    fn add_chain_steps(self, chain: &Chain, rules: Vec<Step>, rewrite: bool, phases: &mut Phases) {
+    fn add_chain_steps(self, chain: &Chain, rules: Vec<Op>, rewrite: bool, phases: &mut Phases) {
         match self.actual.chains.get(&chain.name) {
-            None => phases.declarations.push(add_chain(chain).into()),
+            None => phases.declarations.push(add_chain(chain)),
             // The chain is recreated, because the hook and priority of a chain cannot be changed.
             Some(actual) if !same_hook(chain, actual) || actual.drops => {
                 phases
                     .removals
                     .extend([Op::FlushChain(chain.name.clone()), Op::DeleteChain(chain.name.clone())]);
-                phases.declarations.push(add_chain(chain).into());
+                phases.declarations.push(add_chain(chain));
             }
             Some(actual) => {
                 let encoded_rules = rules.iter().filter_map(|rule| lower_step(rule, self.family));
@@ -218,14 +218,14 @@ impl Comparison<'_> {
             if self.planned.element(element_key) == Some(element)
                 && actual.is_none_or(|actual| *actual != raw_element(element))
             {
-                phases.contents.extend(actual.map(|_| Step::Op(Op::DeleteElement(element.clone()))));
-                phases.contents.push(Op::AddElement(element.clone()).into());
+                phases.contents.extend(actual.map(|_| Op::DeleteElement(element.clone())));
+                phases.contents.push(Op::AddElement(element.clone()));
             }
         }
     }
 
     /// The UDP frontends that the kernel still translates, but that are not in the plan.
-    pub(super) fn removed_frontends(self) -> Vec<Front> {
+    pub(super) fn removed_frontends(self) -> Vec<FrontendAddress> {
         let service_maps = [Container::ServiceIps, Container::ServiceNodePorts];
         let elements = self.actual.elements.keys().filter(|(container, _)| service_maps.contains(container));
         let planned = |key| {
@@ -233,22 +233,22 @@ impl Comparison<'_> {
                 || service_maps.iter().any(|service_map| self.planned.element((*service_map, key)).is_some())
         };
         (elements.map(|(_, key)| key).chain(self.actual.entries.keys()))
-            .filter_map(|&key| Front::of(key, self.family).filter(|_| !planned(key)))
+            .filter_map(|&key| FrontendAddress::of(key, self.family).filter(|_| !planned(key)))
             .collect()
     }
 
     pub(super) fn leftovers(self) -> Leftovers {
         let elements =
             self.actual.elements.keys().filter(|element_key| self.planned.element(**element_key).is_none());
-        let mut steps: Vec<Step> = elements
+        let mut steps: Vec<Op> = elements
             .map(|&(container, key)| {
-                Op::DeleteElement(Element { container, key, verdict: None, comment: None }).into()
+                Op::DeleteElement(Element { container, key, verdict: None, comment: None })
             })
             .collect();
         let shared = self.planned.capacity.is_some();
         for (frontend, entries) in &self.actual.entries {
             if shared && self.planned.route(*frontend).is_none() {
-                steps.extend(Step::entries(*frontend, entries, &[]));
+                steps.extend(Op::entries(*frontend, entries, &[]));
             }
         }
         let shared_map_chains =
@@ -264,7 +264,7 @@ impl Comparison<'_> {
                 endpoint_chains.push(name.clone());
             } else {
                 stale_chains.push(name.clone());
-                steps.extend(chain.rules.first().map(|_| Step::Op(Op::FlushChain(name.clone()))));
+                steps.extend(chain.rules.first().map(|_| Op::FlushChain(name.clone())));
             }
         }
         let sets: HashSet<&Name> = self.planned.affinity().map(|set| &set.name).collect();
@@ -272,18 +272,18 @@ impl Comparison<'_> {
             Some(_) => !shared,
             None => names::is_affinity(name) && !sets.contains(name),
         });
-        let sets = unused.map(|name| Step::Op(Op::DeleteSet(name.clone()))).collect();
+        let sets = unused.map(|name| Op::DeleteSet(name.clone())).collect();
         Leftovers { references: steps, endpoint_chains, sets, stale_chains }
     }
 }
 
 fn same_hook(chain: &Chain, actual: &KernelChain) -> bool {
-    let wanted = chain.base.map(|base| {
+    let desired = chain.base.map(|base| {
         let kind = match base.kind {
             BaseKind::Filter => "filter",
             BaseKind::Nat => "nat",
         };
         (kind.to_owned(), base.hook as u32, base.priority)
     });
-    wanted == actual.base
+    desired == actual.base
 }

@@ -9,19 +9,18 @@ use std::{
 use service_api::address::Family;
 
 use super::{
-    known::{Known, empty_table},
+    inputs::{PlanInputs, empty_table},
     writer::{STEPS_PER_TRANSACTION, Writer},
 };
 use crate::{
-    conntrack::Front,
+    conntrack::FrontendAddress,
     endpoint::ServiceKey,
     names::{self, Name},
     nft::{
         diff::{Change, Table},
         features::Feature,
-        model::Op,
+        op::Op,
         run::{Interference, Kernel, RunError},
-        step::Step,
     },
     plan::RuleLayout,
 };
@@ -40,7 +39,7 @@ const UNCERTAIN_REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 /// Exponential backoff.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Retry {
-    pub at: Instant,
+    pub(crate) at: Instant,
     wait: Duration,
 }
 
@@ -67,24 +66,24 @@ pub(super) enum Support {
 
 #[derive(Debug)]
 pub(super) struct FamilySync {
-    pub family: Family,
-    pub table: Table,
-    pub support: Support,
+    pub(crate) family: Family,
+    pub(crate) table: Table,
+    pub(crate) support: Support,
     /// Whether the chains that all Services share may be out of date.
-    pub base_changed: bool,
-    pub pending_services: BTreeSet<ServiceKey>,
-    pub rejected: BTreeMap<ServiceKey, Retry>,
+    pub(crate) base_changed: bool,
+    pub(crate) pending_services: BTreeSet<ServiceKey>,
+    pub(crate) rejected: BTreeMap<ServiceKey, Retry>,
     /// Empty chains to delete, and since when they have been unused.
-    pub unused_chains: HashMap<Name, Instant>,
+    pub(crate) unused_chains: HashMap<Name, Instant>,
     /// UDP frontends that a full sync found in the kernel and removed.
-    pub removed_frontends: BTreeSet<Front>,
+    pub(crate) removed_frontends: BTreeSet<FrontendAddress>,
     /// Whether the kernel's table must be read before anything else is written.
-    pub needs_full_sync: bool,
+    pub(crate) needs_full_sync: bool,
     /// When the last successful full sync began.
-    pub last_full_sync: Option<Instant>,
+    pub(crate) last_full_sync: Option<Instant>,
     /// When to start a full sync because another process may have changed the table. Incremental updates continue until then.
-    pub repair_at: Option<Instant>,
-    pub table_retry: Option<Retry>,
+    pub(crate) repair_at: Option<Instant>,
+    pub(crate) table_retry: Option<Retry>,
 }
 
 impl FamilySync {
@@ -150,10 +149,10 @@ impl FamilySync {
     }
 
     /// Writes the base (the chains that all Services share) if it changed, and then as many waiting Services as fit into one transaction.
-    pub(super) fn update(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
+    pub(super) fn update(&mut self, writer: &mut Writer<'_>, inputs: PlanInputs<'_>) -> Result<(), RunError> {
         if std::mem::take(&mut self.base_changed) {
             let mut change = Change::default();
-            self.table.set_base(known.plan_base(&self.table, self.family), &mut change);
+            self.table.set_base(inputs.plan_base(&self.table, self.family), &mut change);
             let steps = self.table.steps(&change);
             writer.commit_or_split(&steps)?;
             self.track_stale_chains(writer, &steps, &change);
@@ -162,17 +161,17 @@ impl FamilySync {
         while change.len() < STEPS_PER_TRANSACTION
             && let Some(key) = self.pending_services.pop_first()
         {
-            self.table.update(&key, known.plan_service(&key, &self.table, self.family), &mut change);
+            self.table.set(&key, inputs.plan_service(&key, &self.table, self.family), &mut change);
             keys.push(key);
         }
-        self.write_change(writer, known, &keys, change)
+        self.write_change(writer, inputs, &keys, change)
     }
 
     /// Writes a change of these Services. If the kernel rejects the change, bisects the list to find the Services that are at fault.
     fn write_change(
         &mut self,
         writer: &mut Writer<'_>,
-        known: Known<'_>,
+        inputs: PlanInputs<'_>,
         keys: &[ServiceKey],
         change: Change,
     ) -> Result<(), RunError> {
@@ -199,19 +198,19 @@ impl FamilySync {
         keys.chunks(keys.len().div_ceil(2)).try_for_each(|half| {
             let mut change = Change::default();
             for key in half {
-                self.table.update(key, known.plan_service(key, &self.table, self.family), &mut change);
+                self.table.set(key, inputs.plan_service(key, &self.table, self.family), &mut change);
             }
-            self.write_change(writer, known, half, change)
+            self.write_change(writer, inputs, half, change)
         })
     }
 
     /// Whether the error is caused by the rules of one Service, so that writing the other Services should still succeed.
     pub(super) fn is_fault_of_service(&mut self, error: &RunError, writer: &mut Writer<'_>) -> bool {
         match error {
-            RunError::Refused { .. } => true,
+            RunError::Rejected { .. } => true,
             // The kernel returns the same error for a missing feature as for a chain that another process deleted. The Service is at fault
             // only if no other process changed the table.
-            RunError::Differs { needs: Some(_), .. } => !self.check_interference(writer.kernel, writer.now),
+            RunError::Conflict { needs: Some(_), .. } => !self.check_interference(writer.kernel, writer.now),
             _ => error.is_too_large(),
         }
     }
@@ -219,13 +218,13 @@ impl FamilySync {
     pub(super) fn record_rejection(&mut self, key: &ServiceKey, error: RunError, writer: &mut Writer<'_>) {
         let retry = Retry::after(self.rejected.get(key).copied(), writer.now, LONGEST_SERVICE_RETRY);
         self.rejected.insert(key.clone(), retry);
-        writer.report.refused.push((key.clone(), error));
+        writer.report.rejected.push((key.clone(), error));
     }
 
     /// Records an error after which the contents of the kernel's table are unknown.
     pub(super) fn record_sync_failure(&mut self, error: RunError, writer: &mut Writer<'_>) {
         self.needs_full_sync = true;
-        let reread_may_help = error.asks_for_a_look();
+        let reread_may_help = error.needs_resync();
         self.table_retry = Some(if reread_may_help && self.table_retry.is_none() {
             Retry { at: writer.now, wait: FIRST_RETRY / 2 }
         } else {
@@ -235,9 +234,9 @@ impl FamilySync {
     }
 
     /// Updates `unused_chains` after a commit. Chains that are in use again are kept, and newly unused chains are scheduled for deletion.
-    fn track_stale_chains(&mut self, writer: &mut Writer<'_>, steps: &[Step], change: &Change) {
+    fn track_stale_chains(&mut self, writer: &mut Writer<'_>, steps: &[Op], change: &Change) {
         for step in steps {
-            if let Step::Op(Op::AddChain(chain)) = step {
+            if let Op::AddChain(chain) = step {
                 self.unused_chains.remove(&chain.name);
             }
         }
@@ -247,7 +246,7 @@ impl FamilySync {
     /// Schedules the deletion of chains that were just flushed. Endpoint chains are deleted now if the kernel allows it.
     fn schedule_chain_deletion(&mut self, writer: &mut Writer<'_>, chains: &[Name]) {
         let endpoints = chains.iter().filter(|name| names::of_endpoint(name));
-        let steps: Vec<Step> = endpoints.map(|name| Op::DeleteChain(name.clone()).into()).collect();
+        let steps: Vec<Op> = endpoints.map(|name| Op::DeleteChain(name.clone())).collect();
         let deleted = writer.commit(&steps).is_ok();
         let remaining = chains.iter().filter(|name| !(deleted && names::of_endpoint(name)));
         self.unused_chains.extend(remaining.map(|name| (name.clone(), writer.now)));
@@ -266,9 +265,9 @@ impl FamilySync {
     }
 
     fn delete_chains(&mut self, writer: &mut Writer<'_>, names: &[Name]) {
-        let steps: Vec<Step> = names.iter().map(|name| Op::DeleteChain(name.clone()).into()).collect();
+        let steps: Vec<Op> = names.iter().map(|name| Op::DeleteChain(name.clone())).collect();
         match (writer.commit(&steps), names) {
-            (Err(RunError::Differs { source, .. }), [name])
+            (Err(RunError::Conflict { source, .. }), [name])
                 if source.kind() != std::io::ErrorKind::NotFound =>
             {
                 self.unused_chains.insert(name.clone(), writer.now);

@@ -5,33 +5,37 @@ use std::ops::Range;
 use super::{
     compare::{Comparison, Leftovers, check_table_owner, set_types_match},
     family::FamilySync,
-    known::Known,
+    inputs::PlanInputs,
     writer::{STEPS_PER_TRANSACTION, Writer},
 };
 use crate::{
     endpoint::ServiceKey,
     names::Name,
-    nft::{diff::Change, model::Op, run::RunError, step::Step, wire::Snapshot},
+    nft::{diff::Change, op::Op, run::RunError, wire::Snapshot},
 };
 
 impl FamilySync {
-    pub(super) fn full_sync(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
-        self.check_support(writer.kernel, known)?;
+    pub(super) fn full_sync(
+        &mut self,
+        writer: &mut Writer<'_>,
+        inputs: PlanInputs<'_>,
+    ) -> Result<(), RunError> {
+        self.check_support(writer.kernel, inputs)?;
         if self.is_skipped() {
             self.table_retry = None;
             return Ok(());
         }
         let steps_before = writer.report.steps;
-        let rejections_before = writer.report.refused.len();
+        let rejections_before = writer.report.rejected.len();
         let actual = self.read(writer)?;
         self.table.routes_loopback = writer.kernel.routes_loopback();
-        self.plan_all(known, &actual);
+        self.plan_all(inputs, &actual);
         self.removed_frontends.extend(self.compare(&actual).removed_frontends());
         writer.commit_or_split(&self.compare(&actual).base_steps())?;
         self.write_services(writer, &actual)?;
-        if writer.report.refused.len() > rejections_before {
+        if writer.report.rejected.len() > rejections_before {
             // Other Services may take over the frontends of the rejected Services, so the next step compares again.
-            for (key, _) in &writer.report.refused[rejections_before..] {
+            for (key, _) in &writer.report.rejected[rejections_before..] {
                 self.table.put(key, None);
             }
         } else {
@@ -41,7 +45,7 @@ impl FamilySync {
         }
         if actual.table.is_some() || self.last_full_sync.is_some() {
             let repair_steps = writer.report.steps - steps_before;
-            writer.report.put_right += repair_steps;
+            writer.report.repairs += repair_steps;
         }
         self.last_full_sync = Some(writer.now);
         self.table_retry = None;
@@ -63,7 +67,7 @@ impl FamilySync {
         check_table_owner(&actual, family)?;
         if !set_types_match(&actual, family) {
             tracing::warn!(%family, "nftables table kube-proxy has sets of unexpected types; recreating it");
-            writer.commit(&[Op::DeleteTable.into()])?;
+            writer.commit(&[Op::DeleteTable])?;
             return Ok(Snapshot::default());
         }
         if self.last_full_sync.is_some() && actual.chains.values().all(|chain| chain.rules.is_empty()) {
@@ -71,7 +75,7 @@ impl FamilySync {
         }
         if actual.dormant {
             // Adding the table again clears its `dormant` flag. The kernel does not allow that in a transaction that changes base chains.
-            writer.commit(&[Op::AddTable.into()])?;
+            writer.commit(&[Op::AddTable])?;
         }
         Ok(actual)
     }
@@ -79,20 +83,20 @@ impl FamilySync {
     /// Plans all Services. In the shared layout, each endpoint keeps the map slot and the affinity ID that it already has in the kernel.
     ///
     /// If the kernel has rejected a Service, that Service keeps its last accepted rules. Incremental updates try its new rules again.
-    fn plan_all(&mut self, known: Known<'_>, actual: &Snapshot) {
-        self.table.set_base(known.plan_base(&self.table, self.family), &mut Change::default());
+    fn plan_all(&mut self, inputs: PlanInputs<'_>, actual: &Snapshot) {
+        self.table.set_base(inputs.plan_base(&self.table, self.family), &mut Change::default());
         if let Some(capacity) = &mut self.table.capacity {
             capacity.include_existing(|name| actual.chains.contains_key(name));
         }
-        self.rejected.retain(|key, _| known.cluster.service(key).is_some());
+        self.rejected.retain(|key, _| inputs.cluster.service(key).is_some());
         self.pending_services.retain(|key| self.rejected.contains_key(key));
         self.base_changed = false;
-        let planned = self.table.services().map(|(key, _)| key);
+        let planned = self.table.services();
         let deleted: Vec<ServiceKey> =
-            planned.filter(|key| known.cluster.service(key).is_none()).cloned().collect();
-        let keys = known.cluster.services().map(|(key, _)| key).chain(&deleted);
+            planned.filter(|key| inputs.cluster.service(key).is_none()).cloned().collect();
+        let keys = inputs.cluster.services().map(|(key, _)| key).chain(&deleted);
         for key in keys.filter(|key| !self.rejected.contains_key(*key)) {
-            let mut part = known.plan_service(key, &self.table, self.family);
+            let mut part = inputs.plan_service(key, &self.table, self.family);
             if let Some(part) = &mut part {
                 let previous = actual.shared_part(&part.shared);
                 part.shared.inherit(&previous, &mut self.table.last_affinity_id);
@@ -106,7 +110,7 @@ impl FamilySync {
             self.compare(actual).leftovers();
         references.chunks(STEPS_PER_TRANSACTION).try_for_each(|steps| writer.commit_or_split(steps))?;
         for names in endpoint_chains.chunks(STEPS_PER_TRANSACTION / 2) {
-            let steps = |op: fn(Name) -> Op| names.iter().cloned().map(op).map(Step::Op).collect::<Vec<_>>();
+            let steps = |op: fn(Name) -> Op| names.iter().cloned().map(op).collect::<Vec<_>>();
             let flush = steps(Op::FlushChain);
             // An older kernel may still hold a reference to the chains.
             if writer.commit(&[flush.clone(), steps(Op::DeleteChain)].concat()).is_err() {
@@ -122,7 +126,7 @@ impl FamilySync {
 
     /// Writes the Services in batches, holding the steps of only one batch in memory.
     fn write_services(&mut self, writer: &mut Writer<'_>, actual: &Snapshot) -> Result<(), RunError> {
-        let mut keys: Vec<ServiceKey> = self.table.services().map(|(key, _)| key.clone()).collect();
+        let mut keys: Vec<ServiceKey> = self.table.services().cloned().collect();
         keys.sort_unstable();
         let (mut steps, mut services) = (Vec::new(), Vec::new());
         for key in keys {
@@ -145,7 +149,7 @@ impl FamilySync {
     fn write_batch(
         &mut self,
         writer: &mut Writer<'_>,
-        steps: &[Step],
+        steps: &[Op],
         services: &[(ServiceKey, Range<usize>)],
     ) -> Result<(), RunError> {
         let result = match services {

@@ -7,7 +7,7 @@
 mod compare;
 mod family;
 mod full;
-mod known;
+mod inputs;
 mod support;
 mod writer;
 
@@ -15,15 +15,16 @@ use std::time::Instant;
 
 use service_api::address::Family;
 
-pub use known::Known;
+pub use inputs::PlanInputs;
 pub use writer::Report;
 
 use crate::{
-    conntrack::Front,
+    conntrack::FrontendAddress,
     endpoint::ServiceKey,
     nft::{
         diff::Table,
-        model::{NatOrder, Op},
+        model::NatOrder,
+        op::Op,
         run::{Interference, Kernel, RunError},
     },
     plan::RuleLayout,
@@ -70,15 +71,15 @@ impl<K: Kernel> Syncer<K> {
         &self.kernel
     }
 
-    /// The planned table of a family.
+    /// The planned table of a family. Tests compare it with the kernel's.
     pub fn table(&self, family: Family) -> Option<&Table> {
         self.families.iter().find(|sync| sync.family == family).map(|sync| &sync.table)
     }
 
     /// Queues the changes for [`Self::step`].
-    pub fn touch(&mut self, touched: &Touched, known: Known<'_>) {
+    pub fn touch(&mut self, touched: &Touched, inputs: PlanInputs<'_>) {
         for sync in &mut self.families {
-            if sync.is_skipped() && sync.is_needed(known) {
+            if sync.is_skipped() && sync.is_needed(inputs) {
                 sync.support = Support::Unknown;
             }
             // Nothing needs to be queued, because the pending full sync plans every Service that the kernel has not rejected.
@@ -88,8 +89,8 @@ impl<K: Kernel> Syncer<K> {
             sync.pending_services.extend(touched.services.iter().cloned());
             sync.base_changed |= touched.base || touched.everything;
             if touched.everything {
-                sync.pending_services.extend(known.cluster.services().map(|(key, _)| key.clone()));
-                sync.pending_services.extend(sync.table.services().map(|(key, _)| key.clone()));
+                sync.pending_services.extend(inputs.cluster.services().map(|(key, _)| key.clone()));
+                sync.pending_services.extend(sync.table.services().cloned());
             }
         }
     }
@@ -109,31 +110,34 @@ impl<K: Kernel> Syncer<K> {
     }
 
     /// Whether a table may be missing or damaged, so that the next step should not be delayed.
-    pub fn needs_full_sync(&self) -> bool {
+    pub(crate) fn needs_full_sync(&self) -> bool {
         self.families.iter().any(|sync| sync.needs_full_sync && !sync.is_skipped())
     }
 
     /// The Services that the kernel rejects.
-    pub fn refused(&self) -> impl Iterator<Item = &ServiceKey> {
+    pub fn rejected(&self) -> impl Iterator<Item = &ServiceKey> {
         self.families.iter().flat_map(|sync| sync.rejected.keys())
     }
 
     /// Returns and resets the UDP frontends that full syncs removed. These frontends may have stale conntrack entries, even if no
     /// watch event ever arrives for their Services.
-    pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
+    pub(crate) fn take_removed_frontends(&mut self) -> Vec<FrontendAddress> {
         self.families.iter_mut().flat_map(|sync| std::mem::take(&mut sync.removed_frontends)).collect()
     }
 
-    /// When to call [`Self::overdue`] next.
-    pub fn due(&self) -> Option<Instant> {
+    /// When to call [`Self::run_overdue_work`] next.
+    pub fn next_deadline(&self) -> Option<Instant> {
         self.families.iter().filter_map(FamilySync::next_deadline).min()
     }
 
     /// Does a full sync if one is needed, and otherwise writes as many waiting changes as fit into one transaction.
-    pub fn step(&mut self, known: Known<'_>, now: Instant) -> Report {
+    pub fn step(&mut self, inputs: PlanInputs<'_>, now: Instant) -> Report {
         self.for_each_family(now, |sync, writer| {
-            let result =
-                if sync.needs_full_sync { sync.full_sync(writer, known) } else { sync.update(writer, known) };
+            let result = if sync.needs_full_sync {
+                sync.full_sync(writer, inputs)
+            } else {
+                sync.update(writer, inputs)
+            };
             if let Err(error) = result {
                 sync.record_sync_failure(error, writer);
             }
@@ -141,7 +145,7 @@ impl<K: Kernel> Syncer<K> {
     }
 
     /// Deletes unused chains, and queues the retries and repairs that are due.
-    pub fn overdue(&mut self, now: Instant) -> Report {
+    pub fn run_overdue_work(&mut self, now: Instant) -> Report {
         self.for_each_family(now, |sync, writer| {
             let due = sync.rejected.iter().filter(|(_, retry)| retry.at <= now);
             sync.pending_services.extend(due.map(|(key, _)| key.clone()));
@@ -175,7 +179,7 @@ impl<K: Kernel> Syncer<K> {
     /// Queues an immediate full sync of each table that another process may have changed. Returns whether there is such a table.
     ///
     /// Also queues an update if `route_localnet` changed.
-    pub fn suspect(&mut self) -> Result<bool, RunError> {
+    pub fn resync(&mut self) -> Result<bool, RunError> {
         let mut any = false;
         for sync in &mut self.families {
             let changed = match self.kernel.interference(sync.family) {

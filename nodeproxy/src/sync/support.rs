@@ -7,7 +7,7 @@ use service_api::address::Family;
 use super::{
     Syncer,
     family::{FamilySync, Support},
-    known::Known,
+    inputs::PlanInputs,
 };
 use crate::nft::{
     features::{self, Feature},
@@ -20,17 +20,17 @@ impl FamilySync {
     pub(super) fn check_support(
         &mut self,
         kernel: &mut dyn Kernel,
-        known: Known<'_>,
+        inputs: PlanInputs<'_>,
     ) -> Result<(), RunError> {
         if self.support != Support::Sufficient {
             self.table.missing = kernel.missing_features(self.family)?;
         }
-        let base = known.plan_base(&self.table, self.family);
+        let base = inputs.plan_base(&self.table, self.family);
         let required: Vec<Feature> =
             self.table.missing.iter().copied().filter(|feature| feature.is_required(&base)).collect();
         self.support = if required.is_empty() {
             Support::Sufficient
-        } else if self.is_needed(known) {
+        } else if self.is_needed(inputs) {
             Support::Lacking(required)
         } else {
             Support::Unneeded(required)
@@ -39,8 +39,8 @@ impl FamilySync {
     }
 
     /// Whether this family needs a table. The IPv4 table is always needed, because it also guards 127.0.0.0/8.
-    pub(super) fn is_needed(&self, known: Known<'_>) -> bool {
-        self.family == Family::V4 || known.cluster.has_services(self.family)
+    pub(super) fn is_needed(&self, inputs: PlanInputs<'_>) -> bool {
+        self.family == Family::V4 || inputs.cluster.has_services(self.family)
     }
 
     pub(super) const fn is_skipped(&self) -> bool {
@@ -69,8 +69,8 @@ impl FamilySync {
 
 impl<K: Kernel> Syncer<K> {
     /// Fails if an IP family needs a table, but the kernel lacks a required feature for that family. Writes nothing.
-    pub(crate) fn check_support(&mut self, known: Known<'_>) -> Result<(), RunError> {
-        self.families.iter_mut().try_for_each(|sync| sync.check_support(&mut self.kernel, known))
+    pub(crate) fn check_support(&mut self, inputs: PlanInputs<'_>) -> Result<(), RunError> {
+        self.families.iter_mut().try_for_each(|sync| sync.check_support(&mut self.kernel, inputs))
     }
 
     /// The error from the last check of the kernel's features, if it failed. Every full sync repeats that check.
@@ -90,7 +90,7 @@ fn unsupported(required: &[Feature], family: Family) -> RunError {
         "it lacks {}; load the modules or use another kernel, or else keep kube-proxy in mode iptables",
         features::options(required, family)
     );
-    RunError::Lacks {
+    RunError::Unsupported {
         feature: match family {
             Family::V4 => "support for the proxy's IPv4 rules",
             Family::V6 => "support for the proxy's IPv6 rules",

@@ -11,7 +11,7 @@ use crate::{
         fake::{FakeError, FakeKernel},
         wire::{Snapshot, SocketError},
     },
-    track::{Cluster, Seen},
+    track::{Cluster, WatchEvent},
 };
 
 /// A fake kernel that can be configured to reject steps.
@@ -32,14 +32,14 @@ impl Kernel for RejectingKernel {
     fn apply(&mut self, ops: &[Op], _: Family) -> Result<usize, RunError> {
         let source = || std::io::Error::from_raw_os_error(self.errno.unwrap_or(22));
         if std::mem::take(&mut self.simulates_interference) {
-            return Err(RunError::Differs { step: String::new(), needs: None, source: source() });
+            return Err(RunError::Conflict { step: String::new(), needs: None, source: source() });
         }
         let is_rejected =
             |op: &&Op| self.rejected_text.as_ref().is_some_and(|text| format!("{op:?}").contains(text));
         if let Some(op) = ops.iter().find(is_rejected) {
             return Err(RunError::from_socket(
-                SocketError::Refused { sequence: 0, source: source() },
-                std::slice::from_ref(op),
+                SocketError::Rejected { sequence: 0, source: source() },
+                Some(op),
             ));
         }
         self.kernel.apply(ops).map_err(|error: FakeError| panic!("{error} in {ops:#?}")).unwrap();
@@ -70,7 +70,9 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let mut cluster = Cluster::new("one");
-        cluster.on_node(Seen::Object(serde_json::from_value(json!({"metadata": {"name": "one"}})).unwrap()));
+        cluster.on_node(WatchEvent::Object(
+            serde_json::from_value(json!({"metadata": {"name": "one"}})).unwrap(),
+        ));
         Self {
             cluster,
             node: NodeView::default(),
@@ -90,20 +92,23 @@ impl Fixture {
             .collect();
         let slice = json!({"metadata": {"namespace": "demo", "name": name, "labels": {"kubernetes.io/service-name": name}},
             "addressType": "IPv4", "ports": [{"name": "", "port": 8080}], "endpoints": endpoints});
-        let mut touched = self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
-        touched.merge(self.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap())));
+        let mut touched =
+            self.cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()));
+        touched.services.extend(
+            self.cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap())).services,
+        );
         self.touch(&touched);
     }
 
     fn delete_service(&mut self, n: usize) {
         let deleted = json!({"metadata": {"namespace": "demo", "name": format!("s{n:05}")}});
-        let touched = self.cluster.on_service(Seen::Gone(serde_json::from_value(deleted).unwrap()));
+        let touched = self.cluster.on_service(WatchEvent::Deleted(serde_json::from_value(deleted).unwrap()));
         self.touch(&touched);
     }
 
     fn touch(&mut self, touched: &Touched) {
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings };
-        self.syncer.touch(touched, known);
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.settings };
+        self.syncer.touch(touched, inputs);
     }
 
     fn settle(&mut self) -> Report {
@@ -112,15 +117,15 @@ impl Fixture {
             if !self.syncer.has_work(self.now) {
                 return report;
             }
-            let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings };
-            report.merge(self.syncer.step(known, self.now));
+            let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.settings };
+            report.merge(self.syncer.step(inputs, self.now));
         }
         panic!("the syncer does not settle: {report:?}");
     }
 
     fn advance_seconds(&mut self, seconds: u64) -> Report {
         self.now += Duration::from_secs(seconds);
-        let mut report = self.syncer.overdue(self.now);
+        let mut report = self.syncer.run_overdue_work(self.now);
         report.merge(self.settle());
         report
     }
@@ -151,13 +156,13 @@ fn a_service_cidr_change_updates_the_base_without_a_service_change() {
     fixture.set_service(1, 2);
     fixture.settle();
     let cidr = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.200.0.0/24"]}});
-    let touched = fixture.cluster.on_cidr(Seen::Object(serde_json::from_value(cidr).unwrap()));
+    let touched = fixture.cluster.on_cidr(WatchEvent::Object(serde_json::from_value(cidr).unwrap()));
     fixture.touch(&touched);
     assert!(
         fixture.settle().steps > 0,
         "the rule that drops unallocated addresses must be updated for the new range"
     );
-    let touched = fixture.cluster.on_cidr(Seen::ListEnds);
+    let touched = fixture.cluster.on_cidr(WatchEvent::ListEnded);
     fixture.touch(&touched);
     assert_eq!(fixture.settle().steps, 0);
 }
@@ -174,7 +179,7 @@ fn the_chains_of_a_deleted_service_are_removed_after_a_delay() {
     // The three elements are deleted, and the two chains are flushed.
     assert_eq!(fixture.settle().steps, 3 + 2);
     assert_eq!(fixture.service_chain_count(), 4);
-    assert!(fixture.syncer.due().is_some());
+    assert!(fixture.syncer.next_deadline().is_some());
     assert_eq!(fixture.advance_seconds(2).steps, 2);
     assert_eq!(fixture.service_chain_count(), 2);
 }
@@ -202,14 +207,14 @@ fn a_rejected_service_does_not_block_the_others() {
         fixture.set_service(n, 1);
     }
     let report = fixture.settle();
-    assert_eq!(report.refused.len(), 1);
-    assert_eq!(report.refused[0].0.as_str(), "demo/s00002");
+    assert_eq!(report.rejected.len(), 1);
+    assert_eq!(report.rejected[0].0.as_str(), "demo/s00002");
     assert_eq!(fixture.service_chain_count(), 6);
     // The Service is retried with exponential backoff.
-    assert_eq!(fixture.advance_seconds(1).refused.len(), 1);
-    assert!(fixture.advance_seconds(1).refused.is_empty());
+    assert_eq!(fixture.advance_seconds(1).rejected.len(), 1);
+    assert!(fixture.advance_seconds(1).rejected.is_empty());
     fixture.syncer.kernel.rejected_text = None;
-    assert!(fixture.advance_seconds(1).refused.is_empty());
+    assert!(fixture.advance_seconds(1).rejected.is_empty());
     assert_eq!(fixture.service_chain_count(), 8);
 }
 
@@ -226,13 +231,13 @@ fn a_rejected_service_does_not_stop_a_full_sync(
         fixture.set_service(n, 200 / services + 1);
     }
     for report in [fixture.settle(), fixture.advance_seconds(1)] {
-        assert!(report.refused.len() == 1 && report.stopped.is_none(), "{report:?}");
-        assert!(report.refused[0].1.to_string().len() < 250, "{report:?}");
+        assert!(report.rejected.len() == 1 && report.stopped.is_none(), "{report:?}");
+        assert!(report.rejected[0].1.to_string().len() < 250, "{report:?}");
     }
     assert_eq!(fixture.service_chain_count(), 2 * (services - 1));
     fixture.delete_service(0);
     fixture.settle();
-    assert_eq!((fixture.syncer.refused().count(), fixture.syncer.due()), (0, None));
+    assert_eq!((fixture.syncer.rejected().count(), fixture.syncer.next_deadline()), (0, None));
 }
 
 #[test]
@@ -242,11 +247,11 @@ fn a_rejected_service_keeps_its_last_rules_through_a_full_sync() {
     fixture.settle();
     fixture.syncer.kernel.rejected_text = Some("ip: 10.0.1.1,".to_owned());
     fixture.set_service(1, 2);
-    assert_eq!(fixture.settle().refused.len(), 1);
+    assert_eq!(fixture.settle().rejected.len(), 1);
     fixture.syncer.kernel.generation += 1;
-    assert!(fixture.syncer.suspect().unwrap());
-    assert!(fixture.settle().put_right > 0);
-    assert_eq!((fixture.service_chain_count(), fixture.syncer.refused().count()), (2, 1));
+    assert!(fixture.syncer.resync().unwrap());
+    assert!(fixture.settle().repairs > 0);
+    assert_eq!((fixture.service_chain_count(), fixture.syncer.rejected().count()), (2, 1));
 }
 
 #[test]
@@ -257,11 +262,11 @@ fn a_table_that_another_process_changed_is_reread_and_repaired() {
     fixture.set_service(2, 1);
     fixture.syncer.kernel.simulates_interference = true;
     let report = fixture.settle();
-    assert!(matches!(report.stopped, Some(RunError::Differs { .. })));
+    assert!(matches!(report.stopped, Some(RunError::Conflict { .. })));
     assert_eq!(fixture.service_chain_count(), 4);
-    assert!(!fixture.syncer.suspect().unwrap());
+    assert!(!fixture.syncer.resync().unwrap());
     fixture.syncer.kernel.generation += 1;
-    assert!(fixture.syncer.suspect().unwrap());
+    assert!(fixture.syncer.resync().unwrap());
 }
 
 #[test]

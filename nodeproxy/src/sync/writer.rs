@@ -7,9 +7,8 @@ use service_api::address::Family;
 use crate::{
     endpoint::ServiceKey,
     nft::{
-        model::Op,
-        run::{Kernel, RunError, Transaction},
-        step::Step,
+        op::Op,
+        run::{Kernel, RunError},
     },
 };
 
@@ -26,11 +25,11 @@ pub struct Report {
     /// The size of the largest transaction, in bytes.
     pub largest: usize,
     /// The Services whose rules the kernel rejected, each with the error.
-    pub refused: Vec<(ServiceKey, RunError)>,
+    pub rejected: Vec<(ServiceKey, RunError)>,
     /// The error that stopped the remaining work, if any.
     pub stopped: Option<RunError>,
     /// The number of steps with which a full sync corrected an existing table or restored a deleted table.
-    pub put_right: usize,
+    pub repairs: usize,
 }
 
 impl Report {
@@ -39,29 +38,29 @@ impl Report {
         self.transactions += other.transactions;
         self.steps += other.steps;
         self.largest = self.largest.max(other.largest);
-        self.refused.extend(other.refused);
+        self.rejected.extend(other.rejected);
         self.stopped = self.stopped.take().or(other.stopped);
-        self.put_right += other.put_right;
+        self.repairs += other.repairs;
     }
 }
 
 /// The context of one call of the syncer, for one family.
 pub(super) struct Writer<'a> {
-    pub kernel: &'a mut dyn Kernel,
+    pub(crate) kernel: &'a mut dyn Kernel,
     /// The expected value of the kernel's change counter (its generation). Any other value means that another process changed a table.
-    pub generation: &'a mut Option<u32>,
-    pub family: Family,
-    pub now: Instant,
-    pub report: &'a mut Report,
+    pub(crate) generation: &'a mut Option<u32>,
+    pub(crate) family: Family,
+    pub(crate) now: Instant,
+    pub(crate) report: &'a mut Report,
 }
 
 impl Writer<'_> {
     /// Applies the steps atomically.
-    pub(super) fn commit(&mut self, steps: &[Step]) -> Result<(), RunError> {
+    pub(super) fn commit(&mut self, steps: &[Op]) -> Result<(), RunError> {
         if steps.is_empty() {
             return Ok(());
         }
-        let bytes = self.kernel.commit(Transaction(steps), self.family)?;
+        let bytes = self.kernel.apply(steps, self.family)?;
         // Each commit increments the generation. The kernel skips zero when the counter wraps around.
         *self.generation = self.generation.map(|number| number.checked_add(1).unwrap_or(1));
         self.report.transactions += 1;
@@ -74,7 +73,7 @@ impl Writer<'_> {
     ///
     /// A split first builds the new chains and sets, which no packet can reach yet. The remaining steps are then likely to fit into one
     /// transaction. After an error, some of the steps may have been applied.
-    pub(super) fn commit_or_split(&mut self, steps: &[Step]) -> Result<(), RunError> {
+    pub(super) fn commit_or_split(&mut self, steps: &[Op]) -> Result<(), RunError> {
         match self.commit(steps) {
             Err(error) if error.is_too_large() => {
                 let (unreachable, rest) = partition_unreachable(steps);
@@ -85,9 +84,9 @@ impl Writer<'_> {
         }
     }
 
-    fn commit_in_pieces(&mut self, steps: &[Step]) -> Result<(), RunError> {
+    fn commit_in_pieces(&mut self, steps: &[Op]) -> Result<(), RunError> {
         match (self.commit(steps), steps) {
-            (Err(error), [step]) if error.is_too_large() => Err(RunError::Refused {
+            (Err(error), [step]) if error.is_too_large() => Err(RunError::Rejected {
                 step: step.to_string(),
                 source: std::io::Error::other(
                     "larger than the netlink send buffer; raise net.core.wmem_max or use --rule-layout=shared",
@@ -102,9 +101,9 @@ impl Writer<'_> {
 }
 
 /// Separates the steps that build new chains and sets from the remaining steps.
-fn partition_unreachable(steps: &[Step]) -> (Vec<Step>, Vec<Step>) {
+fn partition_unreachable(steps: &[Op]) -> (Vec<Op>, Vec<Op>) {
     let (mut new_chains, mut deleted) = (HashSet::new(), HashSet::new());
-    for op in steps.iter().filter_map(Step::op) {
+    for op in steps {
         match op {
             Op::DeleteSet(name) | Op::DeleteChain(name) => deleted.extend([name]),
             // The steps that recreate an object must keep their order.
@@ -115,11 +114,12 @@ fn partition_unreachable(steps: &[Step]) -> (Vec<Step>, Vec<Step>) {
         }
     }
     steps.iter().cloned().partition(|step| match step {
-        Step::Op(Op::AddRule { chain, .. })
-        | Step::AddRule { chain, .. }
-        | Step::AddScheduledRule { chain, .. } => new_chains.contains(chain),
-        Step::Op(Op::AddTable | Op::AddContainer(_) | Op::AddAffinitySet(_) | Op::AddChain(_))
-        | Step::AddSet(_) => true,
+        Op::AddRule { chain, .. } | Op::AddSharedRule { chain, .. } => new_chains.contains(chain),
+        Op::AddTable
+        | Op::AddContainer(_)
+        | Op::AddAffinitySet(_)
+        | Op::AddChain(_)
+        | Op::AddSharedSet(_) => true,
         _ => false,
     })
 }

@@ -18,14 +18,16 @@ use ipnet::IpNet;
 use service_api::address::{Cidr, Family};
 
 pub use node::NodeInfo;
-pub use service::{PortInfo, ServiceInfo};
-pub use slice::{EndpointInfo, SliceInfo, SlicePort};
+pub(crate) use service::PortInfo;
+pub use service::ServiceInfo;
+pub(crate) use slice::EndpointInfo;
+pub use slice::SliceInfo;
 
 use crate::{
+    config::Mode,
     endpoint::ServiceKey,
-    mode::Mode,
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
-    scheduler::{SCHEDULER_ANNOTATION, Scheduler},
+    scheduler::Scheduler,
 };
 
 /// The label that assigns a Service to another proxy. It has no effect if it is set on a slice.
@@ -37,15 +39,15 @@ pub const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
 /// An event of a watch.
 #[derive(Debug)]
-pub enum Seen<K> {
+pub enum WatchEvent<K> {
     /// A list begins.
-    ListBegins,
+    ListStarted,
     /// An object that was listed, added or modified.
     Object(K),
     /// An object that was deleted.
-    Gone(K),
+    Deleted(K),
     /// The list is complete. A cached object that was not listed no longer exists in the cluster.
-    ListEnds,
+    ListEnded,
 }
 
 /// The parts of the rules that an event affects.
@@ -60,15 +62,8 @@ pub struct Touched {
 }
 
 impl Touched {
-    /// Adds the effects of another event.
-    pub fn merge(&mut self, other: Self) {
-        self.services.extend(other.services);
-        self.everything |= other.everything;
-        self.base |= other.base;
-    }
-
     /// Whether nothing changed.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.services.is_empty() && !self.everything && !self.base
     }
 }
@@ -86,18 +81,13 @@ pub struct Cluster {
     services: HashMap<ServiceKey, ServiceInfo>,
     /// How many Services have a cluster IP of each family.
     family_counts: HashMap<Family, usize>,
-    uids: HashMap<ServiceKey, Box<str>>,
     /// The scheduler of a Service without a valid annotation.
     default_scheduler: Scheduler,
-    /// The values of the scheduler annotation, which may be invalid.
-    schedulers: HashMap<ServiceKey, Box<str>>,
     /// The load balancer addresses that `load-balancer-controller` assigned and that a node announces on its network.
     load_balancer_ips: HashMap<ServiceKey, Vec<IpAddr>>,
     slices: HashMap<ServiceKey, Slices>,
     /// The Service of each slice, by the slice's `namespace/name`. This is needed because a deleted slice may have lost its label.
     owners: HashMap<Arc<str>, ServiceKey>,
-    /// The endpoints without a `nodeName`, for the slices that have any.
-    addresses_without_node: HashMap<Arc<str>, Vec<IpAddr>>,
     /// A hash of the `resourceVersion` at which each slice last changed.
     versions: HashMap<Arc<str>, u64>,
     node: Option<NodeInfo>,
@@ -119,13 +109,10 @@ impl Cluster {
             mode: Mode::default(),
             services: HashMap::new(),
             family_counts: HashMap::new(),
-            uids: HashMap::new(),
             default_scheduler: Scheduler::default(),
-            schedulers: HashMap::new(),
             load_balancer_ips: HashMap::new(),
             slices: HashMap::new(),
             owners: HashMap::new(),
-            addresses_without_node: HashMap::new(),
             versions: HashMap::new(),
             node: None,
             node_listed: true,
@@ -138,14 +125,14 @@ impl Cluster {
 
     /// Selects the Services whose label assigns them to the proxy with this name.
     #[must_use]
-    pub fn for_proxy(mut self, name: Option<String>) -> Self {
+    pub(crate) fn for_proxy(mut self, name: Option<String>) -> Self {
         self.proxy_name = name;
         self
     }
 
     /// Sets the scheduler for the Services that have no valid scheduler annotation.
     #[must_use]
-    pub const fn with_scheduler(mut self, scheduler: Scheduler) -> Self {
+    pub(crate) const fn with_scheduler(mut self, scheduler: Scheduler) -> Self {
         self.default_scheduler = scheduler;
         self
     }
@@ -162,7 +149,7 @@ impl Cluster {
     }
 
     pub(crate) fn scheduler_annotation(&self, key: &ServiceKey) -> Option<&str> {
-        self.schedulers.get(key).map(AsRef::as_ref)
+        self.service(key)?.scheduler.as_deref()
     }
 
     pub(crate) fn scheduler(&self, key: &ServiceKey) -> Scheduler {
@@ -197,7 +184,7 @@ impl Cluster {
     }
 
     /// The node's name.
-    pub fn node_name(&self) -> &str {
+    pub(crate) fn node_name(&self) -> &str {
         &self.node_name
     }
 
@@ -212,11 +199,11 @@ impl Cluster {
     }
 
     pub(crate) fn service_uid(&self, key: &ServiceKey) -> Option<&str> {
-        self.uids.get(key).map(AsRef::as_ref)
+        self.service(key)?.uid.as_deref()
     }
 
     /// All Services, in arbitrary order.
-    pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceInfo)> {
+    pub(crate) fn services(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceInfo)> {
         self.services.iter()
     }
 
@@ -232,23 +219,23 @@ impl Cluster {
 
     /// The addresses of a Service's endpoints whose node is unknown.
     pub(crate) fn addresses_without_node(&self, key: &ServiceKey) -> BTreeSet<IpAddr> {
-        let slices = self.slices(key).into_iter().flat_map(Slices::keys);
-        slices.filter_map(|slice_key| self.addresses_without_node.get(slice_key)).flatten().copied().collect()
+        let slices = self.slices(key).into_iter().flat_map(Slices::values);
+        slices.flat_map(|slice| &slice.addresses_without_node).copied().collect()
     }
 
     /// The ranges of one family from which cluster IPs are allocated, sorted.
-    pub fn cidrs(&self, family: Family) -> Vec<IpNet> {
+    pub(crate) fn cidrs(&self, family: Family) -> Vec<IpNet> {
         let all: BTreeSet<IpNet> =
             self.cidrs.values().flatten().copied().filter(|net| Family::of(net.addr()) == family).collect();
         all.into_iter().collect()
     }
 
     /// Applies a watch event for a Service.
-    pub fn on_service(&mut self, seen: Seen<ServiceWire>) -> Touched {
+    pub fn on_service(&mut self, event: WatchEvent<ServiceWire>) -> Touched {
         let mut touched = Touched::default();
-        match seen {
-            Seen::ListBegins => self.services_listed = Some(HashSet::new()),
-            Seen::Object(wire) => {
+        match event {
+            WatchEvent::ListStarted => self.services_listed = Some(HashSet::new()),
+            WatchEvent::Object(wire) => {
                 let Some(key) = key_of(&wire.metadata) else { return touched };
                 if let Some(listed) = &mut self.services_listed {
                     listed.insert(key.clone());
@@ -257,12 +244,12 @@ impl Cluster {
                 let info = ours.then(|| ServiceInfo::read(&wire)).flatten();
                 self.put_service(key, info.map(|info| (info, &wire)), &mut touched);
             }
-            Seen::Gone(wire) => {
+            WatchEvent::Deleted(wire) => {
                 if let Some(key) = key_of(&wire.metadata) {
                     self.put_service(key, None, &mut touched);
                 }
             }
-            Seen::ListEnds => {
+            WatchEvent::ListEnded => {
                 let Some(listed) = self.services_listed.take() else { return touched };
                 let deleted: Vec<_> =
                     self.services.keys().filter(|key| !listed.contains(*key)).cloned().collect();
@@ -275,11 +262,11 @@ impl Cluster {
     }
 
     /// Applies a watch event for an EndpointSlice.
-    pub fn on_slice(&mut self, seen: Seen<SliceWire>) -> Touched {
+    pub fn on_slice(&mut self, event: WatchEvent<SliceWire>) -> Touched {
         let mut touched = Touched::default();
-        match seen {
-            Seen::ListBegins => self.slices_listed = Some(HashSet::new()),
-            Seen::Object(wire) => {
+        match event {
+            WatchEvent::ListStarted => self.slices_listed = Some(HashSet::new()),
+            WatchEvent::Object(wire) => {
                 let Some(slice) = key_of(&wire.metadata) else { return touched };
                 let slice_key: Arc<str> = slice.as_str().into();
                 if let Some(listed) = &mut self.slices_listed {
@@ -293,24 +280,15 @@ impl Cluster {
                 if let Some(owner) = owner
                     && let Some(info) = SliceInfo::read(&wire, &self.node_name)
                 {
-                    let addresses_without_node = slice::endpoints_without_node(&wire);
-                    if self.addresses_without_node.remove(&slice_key).unwrap_or_default()
-                        != addresses_without_node
-                    {
-                        touched.services.insert(owner.clone());
-                    }
-                    if !addresses_without_node.is_empty() {
-                        self.addresses_without_node.insert(Arc::clone(&slice_key), addresses_without_node);
-                    }
                     self.put_slice(slice_key, owner, info, &wire, &mut touched);
                 }
             }
-            Seen::Gone(wire) => {
+            WatchEvent::Deleted(wire) => {
                 if let Some(slice) = key_of(&wire.metadata) {
                     self.drop_slice(slice.as_str(), &mut touched);
                 }
             }
-            Seen::ListEnds => {
+            WatchEvent::ListEnded => {
                 let Some(listed) = self.slices_listed.take() else { return touched };
                 let deleted: Vec<_> =
                     self.owners.keys().filter(|slice_key| !listed.contains(*slice_key)).cloned().collect();
@@ -324,10 +302,10 @@ impl Cluster {
 
     /// Applies a watch event for this node's Node. A deleted Node stays cached in its last state, because its addresses still reach this
     /// machine.
-    pub fn on_node(&mut self, seen: Seen<NodeWire>) -> Touched {
+    pub fn on_node(&mut self, event: WatchEvent<NodeWire>) -> Touched {
         let mut touched = Touched::default();
-        match seen {
-            Seen::Object(wire) if wire.metadata.name.as_deref() == Some(&self.node_name) => {
+        match event {
+            WatchEvent::Object(wire) if wire.metadata.name.as_deref() == Some(&self.node_name) => {
                 self.node_listed = true;
                 let info = NodeInfo::read(&wire);
                 let before = self.node.replace(info.clone());
@@ -338,13 +316,13 @@ impl Cluster {
                 });
                 touched.base = touched.everything;
             }
-            Seen::Gone(wire) if wire.metadata.name.as_deref() == Some(&self.node_name) => {
+            WatchEvent::Deleted(wire) if wire.metadata.name.as_deref() == Some(&self.node_name) => {
                 if let Some(node) = &mut self.node {
                     node.leaving = true;
                 }
             }
-            Seen::ListBegins => self.node_listed = false,
-            Seen::ListEnds => {
+            WatchEvent::ListStarted => self.node_listed = false,
+            WatchEvent::ListEnded => {
                 if let Some(node) = &mut self.node {
                     node.leaving |= !self.node_listed;
                 }
@@ -355,11 +333,11 @@ impl Cluster {
     }
 
     /// Applies a watch event for a ServiceCIDR.
-    pub fn on_cidr(&mut self, seen: Seen<ServiceCidrWire>) -> Touched {
+    pub fn on_cidr(&mut self, event: WatchEvent<ServiceCidrWire>) -> Touched {
         let before = self.cidrs.clone();
-        match seen {
-            Seen::ListBegins => self.cidrs_listed = Some(BTreeSet::new()),
-            Seen::Object(wire) => {
+        match event {
+            WatchEvent::ListStarted => self.cidrs_listed = Some(BTreeSet::new()),
+            WatchEvent::Object(wire) => {
                 let name = wire.metadata.name.unwrap_or_default();
                 if let Some(listed) = &mut self.cidrs_listed {
                     listed.insert(name.clone());
@@ -367,10 +345,10 @@ impl Cluster {
                 let nets = wire.spec.cidrs.iter().filter_map(|text| net(text)).collect();
                 self.cidrs.insert(name, nets);
             }
-            Seen::Gone(wire) => {
+            WatchEvent::Deleted(wire) => {
                 self.cidrs.remove(&wire.metadata.name.unwrap_or_default());
             }
-            Seen::ListEnds => {
+            WatchEvent::ListEnded => {
                 if let Some(listed) = self.cidrs_listed.take() {
                     self.cidrs.retain(|name, _| listed.contains(name));
                 }
@@ -392,18 +370,11 @@ impl Cluster {
         for ip in info.iter().flat_map(|info| &info.cluster_ips) {
             *self.family_counts.entry(Family::of(*ip)).or_default() += 1;
         }
-        set_or_remove(
-            &mut self.uids,
-            &key,
-            wire.and_then(|wire| wire.metadata.uid.as_deref()).map(Into::into),
-        );
         let load_balancer_ips =
-            info.as_ref().filter(|_| wire.is_some_and(ServiceWire::has_assigned_addresses));
+            info.as_ref().filter(|_| wire.is_some_and(|wire| wire.status.owns_addresses()));
         touched.base |=
             set_or_remove(&mut self.load_balancer_ips, &key, load_balancer_ips.map(|info| info.vips.clone()));
-        let scheduler = wire.and_then(|wire| wire.annotation(SCHEDULER_ANNOTATION));
-        let scheduler_changed = set_or_remove(&mut self.schedulers, &key, scheduler.map(Into::into));
-        if set_or_remove(&mut self.services, &key, info) || scheduler_changed {
+        if set_or_remove(&mut self.services, &key, info) {
             touched.services.insert(key);
         }
     }
@@ -429,7 +400,6 @@ impl Cluster {
 
     fn drop_slice(&mut self, slice_key: &str, touched: &mut Touched) {
         let Some(owner) = self.owners.remove(slice_key) else { return };
-        self.addresses_without_node.remove(slice_key);
         self.versions.remove(slice_key);
         if let Some(slices) = self.slices.get_mut(&owner) {
             slices.remove(slice_key);

@@ -16,18 +16,18 @@ const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeInfo {
     /// The node's zone.
-    pub zone: Option<Arc<str>>,
+    pub(crate) zone: Option<Arc<str>>,
     /// The node's addresses, internal ones first.
-    pub addresses: Vec<IpAddr>,
+    pub(crate) addresses: Vec<IpAddr>,
     /// The node's pod CIDRs.
-    pub pod_cidrs: Vec<IpNet>,
+    pub(crate) pod_cidrs: Vec<IpNet>,
     /// Whether the node is being deleted or is about to be, so that load balancers should stop using it.
-    pub leaving: bool,
+    pub(crate) leaving: bool,
 }
 
 impl NodeInfo {
     /// Extracts the cached fields from a decoded Node.
-    pub fn read(wire: &NodeWire) -> Self {
+    pub(crate) fn read(wire: &NodeWire) -> Self {
         let addresses_of_type = |kind: &'static str| {
             let all = wire.status.addresses.iter().filter(move |address| address.kind == kind);
             all.filter_map(|address| parse_lenient(&address.address))
@@ -43,7 +43,7 @@ impl NodeInfo {
     }
 
     /// Returns the node's primary address of a family.
-    pub fn primary(&self, family: Family) -> Option<IpAddr> {
+    pub(crate) fn primary(&self, family: Family) -> Option<IpAddr> {
         self.addresses.iter().copied().find(|ip| Family::of(*ip) == family)
     }
 }

@@ -3,6 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
+use kube::ResourceExt as _;
 use service_api::address::{Family, parse_lenient};
 use smallvec::SmallVec;
 
@@ -10,6 +11,7 @@ use super::net;
 use crate::{
     endpoint::Protocol,
     objects::{IngressWire, ServiceWire},
+    scheduler::SCHEDULER_ANNOTATION,
 };
 
 /// The default timeout of session affinity, in seconds: three hours, as in the API.
@@ -19,44 +21,48 @@ const DEFAULT_AFFINITY_SECONDS: u32 = 10_800;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceInfo {
     /// The Service's cluster IPs.
-    pub cluster_ips: SmallVec<[IpAddr; 1]>,
+    pub(crate) cluster_ips: SmallVec<[IpAddr; 1]>,
     /// The Service's `externalIPs`, which are routed to the nodes by something outside Kubernetes.
-    pub external_ips: Vec<IpAddr>,
+    pub(crate) external_ips: Vec<IpAddr>,
     /// The load balancer addresses with `ipMode: VIP`. Packets for such an address reach the node with their destination unchanged.
-    pub vips: Vec<IpAddr>,
+    pub(crate) vips: Vec<IpAddr>,
     /// The client CIDRs that may reach `vips`. An empty list allows all clients.
-    pub source_ranges: Vec<IpNet>,
+    pub(crate) source_ranges: Vec<IpNet>,
     /// The Service's ports.
-    pub ports: SmallVec<[PortInfo; 1]>,
+    pub(crate) ports: SmallVec<[PortInfo; 1]>,
     /// Whether the Service has `externalTrafficPolicy: Local`.
-    pub external_local: bool,
+    pub(crate) external_local: bool,
     /// Whether the Service has `internalTrafficPolicy: Local`.
-    pub internal_local: bool,
+    pub(crate) internal_local: bool,
     /// The timeout of session affinity in seconds, or `None` without affinity.
-    pub affinity: Option<u32>,
+    pub(crate) affinity: Option<u32>,
     /// The health check node port, on which load balancers check whether the node has endpoints.
-    pub health_port: Option<u16>,
+    pub(crate) health_port: Option<u16>,
     /// When the Service was created, in seconds since 1970. If two Services with endpoints claim one address and port, the older one gets it.
-    pub created: i64,
+    pub(crate) created: i64,
+    /// The Service's UID.
+    pub(crate) uid: Option<Box<str>>,
+    /// The value of the scheduler annotation, which may be invalid.
+    pub(crate) scheduler: Option<Box<str>>,
 }
 
 /// A port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PortInfo {
+pub(crate) struct PortInfo {
     /// The port's name, which may be empty if the Service has only one port.
-    pub name: Arc<str>,
+    pub(crate) name: Arc<str>,
     /// The port's protocol.
-    pub protocol: Protocol,
+    pub(crate) protocol: Protocol,
     /// The port number.
-    pub port: u16,
+    pub(crate) port: u16,
     /// The node port.
-    pub node_port: Option<u16>,
+    pub(crate) node_port: Option<u16>,
 }
 
 impl ServiceInfo {
     /// Extracts the cached fields from a decoded Service. Returns `None` if it is headless, is of type ExternalName, or has no cluster IP
     /// yet.
-    pub fn read(wire: &ServiceWire) -> Option<Self> {
+    pub(crate) fn read(wire: &ServiceWire) -> Option<Self> {
         let spec = &wire.spec;
         if spec.kind.as_deref() == Some("ExternalName") {
             return None;
@@ -91,11 +97,13 @@ impl ServiceInfo {
                 .and_then(|port| u16::try_from(port).ok())
                 .filter(|port| *port != 0),
             created: wire.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
+            uid: wire.metadata.uid.as_deref().map(Into::into),
+            scheduler: wire.annotations().get(SCHEDULER_ANNOTATION).map(|name| name.as_str().into()),
         })
     }
 
     /// Returns the Service's cluster IP of a family.
-    pub fn cluster_ip(&self, family: Family) -> Option<IpAddr> {
+    pub(crate) fn cluster_ip(&self, family: Family) -> Option<IpAddr> {
         self.cluster_ips.iter().copied().find(|ip| Family::of(*ip) == family)
     }
 }

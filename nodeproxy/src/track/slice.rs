@@ -14,48 +14,50 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SliceInfo {
     /// The family of the slice's addresses.
-    pub family: Family,
+    pub(crate) family: Family,
     /// The slice's ports.
-    pub ports: SmallVec<[SlicePort; 1]>,
+    pub(crate) ports: SmallVec<[SlicePort; 1]>,
     /// The slice's endpoints.
-    pub endpoints: Box<[EndpointInfo]>,
+    pub(crate) endpoints: Box<[EndpointInfo]>,
     /// The number of endpoints that are omitted because they have no valid address of this family.
-    pub unusable: u32,
+    pub(crate) unusable: u32,
+    /// The addresses of the endpoints that have no `nodeName`.
+    pub(crate) addresses_without_node: Box<[IpAddr]>,
 }
 
 /// A port of a slice.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SlicePort {
+pub(crate) struct SlicePort {
     /// The port's name, which matches the name of the Service's port.
-    pub name: Arc<str>,
+    pub(crate) name: Arc<str>,
     /// The port's protocol.
-    pub protocol: Protocol,
+    pub(crate) protocol: Protocol,
     /// The port number.
-    pub port: u16,
+    pub(crate) port: u16,
 }
 
 /// An endpoint as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EndpointInfo {
+pub(crate) struct EndpointInfo {
     /// The endpoint's address.
-    pub ip: IpAddr,
+    pub(crate) ip: IpAddr,
     /// Whether the endpoint is ready for new connections.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// Whether the endpoint is serving, even if it is terminating.
-    pub serving: bool,
+    pub(crate) serving: bool,
     /// Whether the endpoint is terminating.
-    pub terminating: bool,
+    pub(crate) terminating: bool,
     /// Whether the endpoint is on this node.
-    pub local: bool,
+    pub(crate) local: bool,
     /// Whether the endpoint's node hints include this node, or `None` if it has no node hints.
-    pub node_hint: Option<bool>,
+    pub(crate) node_hint: Option<bool>,
     /// The zones in the endpoint's hints.
-    pub zones: SmallVec<[Arc<str>; 1]>,
+    pub(crate) zones: SmallVec<[Arc<str>; 1]>,
 }
 
 impl SliceInfo {
     /// Extracts the cached fields from a decoded slice, for the node with this name. Returns `None` for a slice of FQDNs.
-    pub fn read(wire: &SliceWire, node: &str) -> Option<Self> {
+    pub(crate) fn read(wire: &SliceWire, node: &str) -> Option<Self> {
         let family = Family::parse(&wire.address_type)?;
         let endpoints: Box<[_]> =
             wire.endpoints.iter().filter_map(|endpoint| EndpointInfo::read(endpoint, family, node)).collect();
@@ -67,12 +69,17 @@ impl SliceInfo {
                 port: u16::try_from(port.port?).ok().filter(|port| *port != 0)?,
             })
         });
-        Some(Self { family, ports: ports.collect(), endpoints, unusable })
+        Some(Self {
+            family,
+            ports: ports.collect(),
+            endpoints,
+            unusable,
+            addresses_without_node: addresses_without_node(wire),
+        })
     }
 }
 
-/// The addresses of the endpoints that have no `nodeName`.
-pub(super) fn endpoints_without_node(wire: &SliceWire) -> Vec<IpAddr> {
+fn addresses_without_node(wire: &SliceWire) -> Box<[IpAddr]> {
     let endpoints =
         wire.endpoints.iter().filter(|endpoint| endpoint.node_name.as_deref().is_none_or(str::is_empty));
     endpoints.filter_map(|endpoint| parse_lenient(endpoint.addresses.first()?)).collect()

@@ -28,7 +28,7 @@ fn names(touched: &Touched) -> Vec<&str> {
 #[case(json!({}), false)]
 fn only_services_with_a_cluster_ip_are_cached(#[case] spec: Value, #[case] is_cached: bool) {
     let mut cluster = Cluster::new("one");
-    assert_eq!(!cluster.on_service(Seen::Object(service(&spec))).is_empty(), is_cached);
+    assert_eq!(!cluster.on_service(WatchEvent::Object(service(&spec))).is_empty(), is_cached);
 }
 
 #[rstest]
@@ -45,7 +45,7 @@ fn the_proxy_name_label_selects_the_proxy_of_a_service(
     let mut cluster = Cluster::new("one").for_proxy(name.map(str::to_owned));
     let mut wire = service(&json!({"clusterIPs": ["10.0.0.1"]}));
     wire.metadata.labels = Some([(label.to_owned(), "mine".to_owned())].into());
-    assert_eq!(!cluster.on_service(Seen::Object(wire)).is_empty(), is_cached);
+    assert_eq!(!cluster.on_service(WatchEvent::Object(wire)).is_empty(), is_cached);
 }
 
 #[rstest]
@@ -59,27 +59,27 @@ fn only_the_headless_label_hides_a_slice(
     let mut cluster = Cluster::new("one").for_proxy(name.map(str::to_owned));
     let mut wire = slice("web-1", Some("web"), &["10.1.0.1"]);
     wire.metadata.labels.get_or_insert_default().insert(label.to_owned(), "other".to_owned());
-    assert_eq!(!cluster.on_slice(Seen::Object(wire)).is_empty(), is_cached);
+    assert_eq!(!cluster.on_slice(WatchEvent::Object(wire)).is_empty(), is_cached);
 }
 
 #[test]
 fn an_event_without_a_change_affects_no_service() {
     let mut cluster = Cluster::new("one");
     let wire = service(&json!({"clusterIPs": ["10.0.0.1"], "ports": [{"port": 80}]}));
-    assert_eq!(names(&cluster.on_service(Seen::Object(wire.clone()))), ["demo/web"]);
-    assert!(cluster.on_service(Seen::Object(wire)).is_empty());
+    assert_eq!(names(&cluster.on_service(WatchEvent::Object(wire.clone()))), ["demo/web"]);
+    assert!(cluster.on_service(WatchEvent::Object(wire)).is_empty());
     let wire = slice("web-1", Some("web"), &["10.1.0.1"]);
-    assert_eq!(names(&cluster.on_slice(Seen::Object(wire.clone()))), ["demo/web"]);
-    assert!(cluster.on_slice(Seen::Object(wire)).is_empty());
+    assert_eq!(names(&cluster.on_slice(WatchEvent::Object(wire.clone()))), ["demo/web"]);
+    assert!(cluster.on_slice(WatchEvent::Object(wire)).is_empty());
 }
 
 #[test]
 fn a_slice_can_move_to_another_service_and_lose_its_label() {
     let mut cluster = Cluster::new("one");
-    cluster.on_slice(Seen::Object(slice("web-1", Some("web"), &["10.1.0.1"])));
-    let moved = cluster.on_slice(Seen::Object(slice("web-1", Some("api"), &["10.1.0.1"])));
+    cluster.on_slice(WatchEvent::Object(slice("web-1", Some("web"), &["10.1.0.1"])));
+    let moved = cluster.on_slice(WatchEvent::Object(slice("web-1", Some("api"), &["10.1.0.1"])));
     assert_eq!(names(&moved), ["demo/api", "demo/web"]);
-    let lost = cluster.on_slice(Seen::Object(slice("web-1", None, &["10.1.0.1"])));
+    let lost = cluster.on_slice(WatchEvent::Object(slice("web-1", None, &["10.1.0.1"])));
     assert_eq!(names(&lost), ["demo/api"]);
     assert!(cluster.slices(&ServiceKey::new("demo", "api")).is_none());
 }
@@ -87,16 +87,18 @@ fn a_slice_can_move_to_another_service_and_lose_its_label() {
 #[test]
 fn objects_missing_from_a_relist_are_removed() {
     let mut cluster = Cluster::new("one");
-    cluster.on_slice(Seen::Object(slice("web-1", Some("web"), &["10.1.0.1"])));
-    cluster.on_service(Seen::Object(service(&json!({"clusterIPs": ["10.0.0.1"]}))));
-    assert!(cluster.on_slice(Seen::ListBegins).is_empty());
-    assert!(cluster.on_slice(Seen::Object(slice("web-2", Some("web"), &["10.1.0.2"]))).services.len() == 1);
-    assert_eq!(names(&cluster.on_slice(Seen::ListEnds)), ["demo/web"]);
+    cluster.on_slice(WatchEvent::Object(slice("web-1", Some("web"), &["10.1.0.1"])));
+    cluster.on_service(WatchEvent::Object(service(&json!({"clusterIPs": ["10.0.0.1"]}))));
+    assert!(cluster.on_slice(WatchEvent::ListStarted).is_empty());
+    assert!(
+        cluster.on_slice(WatchEvent::Object(slice("web-2", Some("web"), &["10.1.0.2"]))).services.len() == 1
+    );
+    assert_eq!(names(&cluster.on_slice(WatchEvent::ListEnded)), ["demo/web"]);
     let remaining: Vec<_> =
         cluster.slices(&ServiceKey::new("demo", "web")).unwrap().keys().map(AsRef::as_ref).collect();
     assert_eq!(remaining, ["demo/web-2"]);
-    cluster.on_service(Seen::ListBegins);
-    assert_eq!(names(&cluster.on_service(Seen::ListEnds)), ["demo/web"]);
+    cluster.on_service(WatchEvent::ListStarted);
+    assert_eq!(names(&cluster.on_service(WatchEvent::ListEnded)), ["demo/web"]);
 }
 
 #[test]
@@ -126,9 +128,9 @@ fn a_deleted_node_keeps_its_addresses() {
     let wire: NodeWire = serde_json::from_value(json!({"metadata": {"name": "one"},
         "status": {"addresses": [{"type": "ExternalIP", "address": "192.0.2.9"}, {"type": "InternalIP", "address": "192.0.2.1"}]}}))
     .unwrap();
-    assert!(cluster.on_node(Seen::Object(wire.clone())).everything);
-    assert!(cluster.on_node(Seen::Object(wire.clone())).is_empty());
-    assert!(cluster.on_node(Seen::Gone(wire)).is_empty());
+    assert!(cluster.on_node(WatchEvent::Object(wire.clone())).everything);
+    assert!(cluster.on_node(WatchEvent::Object(wire.clone())).is_empty());
+    assert!(cluster.on_node(WatchEvent::Deleted(wire)).is_empty());
     let node = cluster.node().unwrap();
     assert_eq!(node.primary(Family::V4).unwrap().to_string(), "192.0.2.1");
     assert!(node.leaving);
@@ -137,10 +139,11 @@ fn a_deleted_node_keeps_its_addresses() {
 #[test]
 fn a_node_missing_from_a_relist_is_marked_as_leaving() {
     let mut cluster = Cluster::new("one");
-    cluster.on_node(Seen::Object(serde_json::from_value(json!({"metadata": {"name": "one"}})).unwrap()));
-    cluster.on_node(Seen::ListBegins);
+    cluster
+        .on_node(WatchEvent::Object(serde_json::from_value(json!({"metadata": {"name": "one"}})).unwrap()));
+    cluster.on_node(WatchEvent::ListStarted);
     assert!(!cluster.node().unwrap().leaving);
-    cluster.on_node(Seen::ListEnds);
+    cluster.on_node(WatchEvent::ListEnded);
     assert!(cluster.node().unwrap().leaving);
 }
 
@@ -150,7 +153,7 @@ fn the_first_round_robin_endpoint_varies_by_node_and_slice_version() {
         let mut cluster = Cluster::new(node);
         let slice = serde_json::json!({"addressType": "IPv4", "metadata": {"namespace": "demo", "name": "web",
             "resourceVersion": version.to_string(), "labels": {SERVICE_LABEL: "web"}}});
-        cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+        cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()));
         let mut endpoints: Vec<u8> = (0..10).collect();
         Scheduler::RoundRobin.rotate(&mut endpoints, cluster.salt(&ServiceKey::new("demo", "web")));
         endpoints[0]

@@ -39,13 +39,13 @@ fn the_shared_layout_of_the_last_release_is_upgraded_in_place() {
     let (network, fixture) = (Network::new(), sample_fixture());
     start_syncer(&network.node, Shared, &fixture);
     let chains = || sorted_blocks(&network.node.run("nft", &["--terse", "list table ip kube-proxy"]));
-    let wanted = chains();
+    let desired = chains();
     network.node.load(include_str!("released-shared-layout.nft"));
     repeat_during(
         || assert_traffic_flows(&network),
         || delete_unused_chains(&mut start_syncer(&network.node, Shared, &fixture)),
     );
-    assert_eq!(chains(), wanted);
+    assert_eq!(chains(), desired);
     let table = sorted_blocks(&list_table(&network.node, "ip"));
     let users: Vec<_> = table.iter().filter(|chain| chain.contains("@nodeport-ips")).collect();
     assert!(users.iter().all(|chain| !chain.starts_with("chain shared/")), "{users:?}");

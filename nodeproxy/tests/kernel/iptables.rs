@@ -38,13 +38,13 @@ impl<'a> Iptables<'a> {
 
     fn try_resync(&mut self, fixture: &Fixture) -> Report {
         self.syncer.resync();
-        self.namespace.enter(|| block_on(self.syncer.sync(fixture.known(), Instant::now())))
+        self.namespace.enter(|| block_on(self.syncer.sync(fixture.inputs(), Instant::now())))
     }
 
     /// Runs the periodic sync, which must succeed.
     pub(crate) fn resync(&mut self, fixture: &Fixture) -> Report {
         let report = self.try_resync(fixture);
-        assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
+        assert!(report.stopped.is_none() && report.rejected.is_empty(), "{report:?}");
         report
     }
 }
@@ -81,7 +81,7 @@ fn a_resync_adds_no_duplicate_jumps_to_an_unreadable_table(
     fixture.set_slice("plain", "TCP", &json!([ready_endpoint("10.7.0.9", "one")]));
     for _ in 0..2 {
         let report = proxy.try_resync(&fixture);
-        assert_eq!((jumps(), report.put_right), (before, 0));
+        assert_eq!((jumps(), report.repairs), (before, 0));
         let error = report.stopped.map(|error| error.to_string());
         assert_eq!(error.is_some(), table == "nat", "{error:?}");
         assert!(
@@ -120,10 +120,10 @@ fn a_reloaded_older_ruleset_is_repaired() {
     std::fs::write(&file, network.node.run("iptables-save", &[])).unwrap();
     set_service(&mut fixture, 2, "10.7.0.9/32");
     proxy.resync(&fixture);
-    let wanted = rules();
+    let desired = rules();
     network.node.run("iptables-restore", &[file.path().to_str().unwrap()]);
-    assert!(proxy.resync(&fixture).put_right > 0);
-    assert_eq!(rules(), wanted);
+    assert!(proxy.resync(&fixture).repairs > 0);
+    assert_eq!(rules(), desired);
     assert_eq!(request(&network.client, "10.96.0.2:80"), "pod from 10.7.0.9");
     assert_eq!(request(&network.outside, "192.168.7.1:30002"), "pod from 192.168.7.1");
     assert_eq!(request(&network.client, "192.0.2.5:80"), "pod from 192.168.7.1");
@@ -146,7 +146,7 @@ fn intact_rules_are_not_rewritten(#[case] pods: LocalTraffic, #[case] node_ports
     );
     fixture.set_slice("sctp", "SCTP", &remote_endpoints(0..130));
     let report = Iptables::start(&namespace, &fixture).resync(&fixture);
-    assert_eq!((report.steps, report.put_right), (0, 0));
+    assert_eq!((report.steps, report.repairs), (0, 0));
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn pods_are_recognized_in_every_range_of_a_family() {
         fixture.set_slice(name, "TCP", &json!([ready_endpoint("10.7.1.2", "two")]));
     }
     let report = Iptables::start(&network.node, &fixture).resync(&fixture);
-    assert_eq!((report.steps, report.put_right), (0, 0));
+    assert_eq!((report.steps, report.repairs), (0, 0));
     assert_eq!(request(&network.client, "10.96.0.1:80"), "remote from 10.7.0.9");
     assert_eq!(request(&network.client, "192.168.7.1:30081"), "remote from 10.7.0.9");
     assert_eq!(request(&network.outside, "10.96.0.1:80"), "remote from 192.168.7.1");

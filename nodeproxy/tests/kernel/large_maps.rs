@@ -55,7 +55,7 @@ fn edits_of_the_map_are_repaired() {
         ("delete element ip kube-proxy sizes { 10.96.0.99 . tcp . 80 . 1024 }".to_owned(), 1),
     ] {
         namespace.load(&edit);
-        assert!(syncer.suspect().unwrap());
+        assert!(syncer.resync().unwrap());
         assert_eq!(sync_until_idle(&mut syncer, &fixture, Instant::now()).steps, steps, "{edit}");
     }
     assert_programmed(&namespace, Shared, &fixture);

@@ -49,8 +49,12 @@ fn set_service_with_conditions(fixture: &mut Fixture, conditions: &[Value]) -> T
             "ports": [{"name": "http", "port": 80}], "annotations": {"service-control-plane.io/ip-allocated-from-pool": "lan"},
             "status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}}),
     );
-    touched.merge(fixture.set_slice("pooled", "TCP", &json!([ready_endpoint("10.7.0.2", "one")])));
-    touched.merge(fixture.set_slice("pooled", "TCP", &json!([ready_endpoint("fd00:70::1:2", "two")])));
+    touched
+        .services
+        .extend(fixture.set_slice("pooled", "TCP", &json!([ready_endpoint("10.7.0.2", "one")])).services);
+    touched
+        .services
+        .extend(fixture.set_slice("pooled", "TCP", &json!([ready_endpoint("fd00:70::1:2", "two")])).services);
     touched
 }
 

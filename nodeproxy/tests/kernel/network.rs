@@ -90,7 +90,7 @@ fn canonical(peer: SocketAddr) -> IpAddr {
     peer.ip().to_canonical()
 }
 
-/// Connects from a namespace, and returns the server's response, or `refused`, or `nothing` after a timeout.
+/// Connects from a namespace, and returns the server's response, or `rejected`, or `nothing` after a timeout.
 pub(crate) fn request(from: &Namespace, to: &str) -> String {
     request_within(from, to, RESPONSE_TIMEOUT)
 }
@@ -117,8 +117,8 @@ fn request_within(from: &Namespace, to: &str, timeout: Duration) -> String {
     })
 }
 
-/// Sends requests from a UDP socket until a response or an error contains `wanted`. The socket may already have a conntrack entry.
-pub(crate) fn wait_for_udp_response(socket: &UdpSocket, to: &str, wanted: &str) -> Result<(), String> {
+/// Sends requests from a UDP socket until a response or an error contains `desired`. The socket may already have a conntrack entry.
+pub(crate) fn wait_for_udp_response(socket: &UdpSocket, to: &str, desired: &str) -> Result<(), String> {
     socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
     let mut last = "nothing".to_owned();
     for _ in 0..200 {
@@ -128,7 +128,7 @@ pub(crate) fn wait_for_udp_response(socket: &UdpSocket, to: &str, wanted: &str) 
             Ok((length, _)) => last = String::from_utf8_lossy(&buffer[..length]).into_owned(),
             Err(error) => last = error.to_string(),
         }
-        if last.contains(wanted) {
+        if last.contains(desired) {
             return Ok(());
         }
         // Conntrack entries are deleted in the background, without a notification.

@@ -12,7 +12,7 @@ use service_nodeproxy::{
     endpoint::ServiceKey,
     nft::inspect,
     plan::RuleLayout,
-    track::{HEADLESS_LABEL, PROXY_NAME_LABEL, SERVICE_LABEL, Seen},
+    track::{HEADLESS_LABEL, PROXY_NAME_LABEL, SERVICE_LABEL, WatchEvent},
 };
 
 use crate::{
@@ -49,14 +49,14 @@ fn responses(from: &Namespace, to: &str) -> BTreeSet<String> {
 }
 
 /// Asserts the exact set of responses. Endpoints are chosen at random, so more connections are made while an expected response is missing.
-fn assert_responses(from: &Namespace, to: &str, wanted: &[&str]) {
+fn assert_responses(from: &Namespace, to: &str, desired: &[&str]) {
     let mut seen = responses(from, to);
     for _ in 0..3 {
-        if seen.len() < wanted.len() {
+        if seen.len() < desired.len() {
             seen.extend(responses(from, to));
         }
     }
-    assert_eq!(seen.iter().map(String::as_str).collect::<Vec<_>>(), wanted, "to {to}");
+    assert_eq!(seen.iter().map(String::as_str).collect::<Vec<_>>(), desired, "to {to}");
 }
 
 const ENDPOINTS_OF_S24: &str = "\
@@ -131,11 +131,11 @@ fn every_back_end_routes_packets_like_kube_proxy(#[case] backend: Backend) {
     // An endpoint without a nodeName reaches itself.
     assert_responses(client, "10.96.0.21:80", &["client from 192.168.7.1"]);
     // UDP.
-    for (from, to, wanted) in [
+    for (from, to, desired) in [
         (client, "10.96.0.22:80", "remote from 10.7.0.9"),
         (outside, "192.168.7.1:30022", "remote from 192.168.7.1"),
     ] {
-        wait_for_udp_response(&from.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()), to, wanted).unwrap();
+        wait_for_udp_response(&from.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()), to, desired).unwrap();
     }
     // A `Local` traffic policy drops packets if there is no local endpoint. If the only local endpoint is terminating, it is still used.
     assert_eq!(request_with_short_timeout(outside, "192.168.7.1:30023"), "nothing");
@@ -179,7 +179,7 @@ fn enabling_route_localnet_adds_the_rule_that_protects_loopback() {
     let (network, fixture) = (Network::new(), sample_fixture());
     let mut syncer = start_syncer(&network.node, RuleLayout::KubeProxy, &fixture);
     route_loopback(&network);
-    syncer.suspect().unwrap();
+    syncer.resync().unwrap();
     sync_until_idle(&mut syncer, &fixture, Instant::now());
     assert_eq!(request_with_short_timeout(&network.outside, "127.0.0.9:1"), "nothing");
 }
@@ -225,11 +225,11 @@ fn a_slice_is_ignored_only_if_it_has_the_headless_label() {
     let (network, mut fixture) = (Network::new(), Fixture::new());
     let service = json!({"metadata": {"namespace": "demo", "name": "web", "labels": {HEADLESS_LABEL: ""}},
         "spec": {"clusterIPs": ["10.96.0.1"], "ports": [{"port": 80}]}});
-    fixture.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+    fixture.cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()));
     for (name, label, ip) in [("a", PROXY_NAME_LABEL, "10.7.0.2"), ("b", HEADLESS_LABEL, "10.7.1.2")] {
         let slice = json!({"metadata": {"namespace": "demo", "name": name, "labels": {SERVICE_LABEL: "web", label: "x"}},
             "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": [ready_endpoint(ip, "two")]});
-        fixture.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+        fixture.cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()));
     }
     start_syncer(&network.node, RuleLayout::KubeProxy, &fixture);
     assert_eq!(frontends(&network.node, "web").len(), 1);
@@ -243,8 +243,8 @@ fn localhost_node_ports_do_not_expose_loopback(
 ) {
     let (network, mut fixture) = (Network::new(), sample_fixture());
     let Network { node, outside, .. } = &network;
-    fixture.settings.node_port_addresses =
-        NodePortAddresses::In(["0.0.0.0/0", "127.0.0.0/8"].map(|net| net.parse().unwrap()).to_vec());
+    fixture.settings.node_port_addresses = NodePortAddresses::All;
+    fixture.settings.localhost_node_ports = true;
     route_loopback(&network);
     start_syncer(node, layout, &fixture);
     assert_responses(node, "127.0.0.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
@@ -275,7 +275,7 @@ fn a_udp_client_moves_to_the_new_endpoint(
     change_and_sync(&mut syncer, &mut fixture, |fixture| {
         fixture.set_slice("dns", "UDP", &json!([ready_endpoint("10.7.1.2", "two")]))
     });
-    let cleaner = network.node.enter(|| Cleaner::start(&[Family::V4]).unwrap());
+    let cleaner = network.node.enter(|| Cleaner::start(&[Family::V4], |_, _, _| {}).unwrap());
     cleaner.clean(take_stale_flows(&fixture), BTreeSet::new());
     wait_for_udp_response(&socket, "10.96.0.10:53", "remote from").unwrap();
 }

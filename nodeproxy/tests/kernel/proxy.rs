@@ -37,7 +37,7 @@ pub(crate) fn run_due_work(syncer: &mut Syncer<Netlink>, fixture: &Fixture, now:
         if !syncer.has_work(now) {
             return report;
         }
-        report.merge(syncer.step(fixture.known(), now));
+        report.merge(syncer.step(fixture.inputs(), now));
     }
     panic!("the syncer does not settle: {report:?}");
 }
@@ -45,7 +45,7 @@ pub(crate) fn run_due_work(syncer: &mut Syncer<Netlink>, fixture: &Fixture, now:
 /// Does all work that is due, and asserts that it succeeds.
 pub(crate) fn sync_until_idle(syncer: &mut Syncer<Netlink>, fixture: &Fixture, now: Instant) -> Report {
     let report = run_due_work(syncer, fixture, now);
-    assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
+    assert!(report.stopped.is_none() && report.rejected.is_empty(), "{report:?}");
     report
 }
 
@@ -55,13 +55,13 @@ pub(crate) fn change_and_sync(
     fixture: &mut Fixture,
     change: impl FnOnce(&mut Fixture) -> Touched,
 ) -> Report {
-    syncer.touch(&change(fixture), fixture.known());
+    syncer.touch(&change(fixture), fixture.inputs());
     sync_until_idle(syncer, fixture, Instant::now())
 }
 
 /// Deletes the unused chains without waiting for their grace period.
 pub(crate) fn delete_unused_chains(syncer: &mut Syncer<Netlink>) {
-    syncer.overdue(Instant::now() + Duration::from_secs(2));
+    syncer.run_overdue_work(Instant::now() + Duration::from_secs(2));
 }
 
 /// Asserts that a restarted proxy finds nothing to correct.
@@ -72,5 +72,5 @@ pub(crate) fn assert_programmed(namespace: &Namespace, layout: RuleLayout, fixtu
 
 /// Reads the frontends of the Service `demo/NAME` from the kernel.
 pub(crate) fn frontends(namespace: &Namespace, name: &str) -> Vec<Frontend> {
-    namespace.enter(|| service_endpoints(&ServiceKey::new("demo", name), &BOTH_FAMILIES).unwrap())
+    namespace.enter(|| service_endpoints(None, &ServiceKey::new("demo", name), &BOTH_FAMILIES).unwrap())
 }

@@ -66,11 +66,11 @@ async fn a_notification_triggers_the_repair(#[values(KubeProxy, Shared)] layout:
         tokio::time::timeout(Duration::from_mins(1), notifications.readable()).await.unwrap();
         syncer.notified(now);
         now += Duration::from_millis(500);
-        assert!(syncer.has_work(now) || syncer.due().is_some_and(|due| due <= now), "{edit}");
-        syncer.overdue(now);
-        assert!(sync_until_idle(&mut syncer, &fixture, now).put_right > 0, "{edit}");
+        assert!(syncer.has_work(now) || syncer.next_deadline().is_some_and(|due| due <= now), "{edit}");
+        syncer.run_overdue_work(now);
+        assert!(sync_until_idle(&mut syncer, &fixture, now).repairs > 0, "{edit}");
         assert_programmed(&namespace, layout, &fixture);
-        assert_eq!(syncer.due(), None, "the proxy's own repair must not trigger another repair");
+        assert_eq!(syncer.next_deadline(), None, "the proxy's own repair must not trigger another repair");
     }
 }
 
@@ -118,7 +118,7 @@ fn changes_to_other_tables_neither_block_a_sync_nor_trigger_a_repair(
     repeat_during(change_another_table, || {
         let mut syncer = start_syncer(&namespace, layout, &fixture);
         change_another_table();
-        assert!(!syncer.suspect().unwrap());
+        assert!(!syncer.resync().unwrap());
         change_and_sync(&mut syncer, &mut fixture, |fixture| {
             fixture.set_slice("plain", "TCP", &remote_endpoints(0..5))
         });
@@ -145,9 +145,9 @@ fn with_small_buffers_transactions_are_split_and_an_overflow_is_harmless(
     }
     // Every step of the next change fails, and the errors overflow the receive buffer.
     namespace.run("nft", &["flush ruleset"]);
-    syncer.touch(&large_affinity_service(&mut fixture, 62), fixture.known());
+    syncer.touch(&large_affinity_service(&mut fixture, 62), fixture.inputs());
     let report = run_due_work(&mut syncer, &fixture, Instant::now() + Duration::from_secs(1));
-    assert!(report.stopped.is_some() && report.refused.is_empty() && syncer.is_settled(), "{report:?}");
+    assert!(report.stopped.is_some() && report.rejected.is_empty() && syncer.is_settled(), "{report:?}");
     assert_programmed(&namespace, layout, &fixture);
 }
 
@@ -160,14 +160,14 @@ fn a_service_that_cannot_be_programmed_affects_only_itself() {
     fixture.set_slice("n200", "TCP", &remote_endpoints(0..8000));
     let mut syncer = with_small_buffers(&namespace, KubeProxy);
     let report = run_due_work(&mut syncer, &fixture, Instant::now());
-    let [(service, error)] = &report.refused[..] else { panic!("{report:?}") };
+    let [(service, error)] = &report.rejected[..] else { panic!("{report:?}") };
     assert!(service.name() == "n200" && report.stopped.is_none() && syncer.is_settled(), "{report:?}");
     assert!(error.to_string().contains("net.core.wmem_max") && error.to_string().len() < 200, "{error}");
     assert_eq!(["n199", "n200", "n201"].map(|name| frontends(&namespace, name).len()), [1, 0, 1]);
     change_and_sync(&mut syncer, &mut fixture, |fixture| {
         fixture.set_slice("n200", "TCP", &remote_endpoints(0..2))
     });
-    assert_eq!(syncer.refused().count(), 0);
+    assert_eq!(syncer.rejected().count(), 0);
     assert_programmed(&namespace, KubeProxy, &fixture);
 }
 

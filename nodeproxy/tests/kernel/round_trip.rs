@@ -7,10 +7,10 @@ use rstest::rstest;
 use serde_json::{Value, json};
 use service_api::address::Family;
 use service_nodeproxy::{
-    endpoint::{Place, ServiceKey},
+    endpoint::{EndpointAddress, ServiceKey},
     nft::{inspect::service_endpoints, model::Key},
     plan::RuleLayout::{self, KubeProxy, Shared},
-    track::{Seen, Touched},
+    track::{Touched, WatchEvent},
 };
 
 use crate::{
@@ -84,12 +84,15 @@ impl TestService {
         spec["clusterIPs"] = json!(BOTH_FAMILIES.map(|family| address(family, 96, self.number)));
         let service = json!({"metadata": {"namespace": name, "name": name}, "spec": spec,
             "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"ip": "2001:db8::1"}]}}});
-        let mut touched = fixture.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+        let mut touched =
+            fixture.cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()));
         for (family, kind) in BOTH_FAMILIES.into_iter().zip(["IPv4", "IPv6"]) {
             let endpoint = |n| json!({"addresses": [address(family, 244, n)], "nodeName": if n % 3 == 0 { "one" } else { "two" }});
             let slice = json!({"metadata": {"namespace": name, "name": kind, "labels": {"kubernetes.io/service-name": name}},
                 "addressType": kind, "ports": ports, "endpoints": self.endpoints.clone().map(endpoint).collect::<Vec<_>>()});
-            touched.merge(fixture.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap())));
+            touched.services.extend(
+                fixture.cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap())).services,
+            );
         }
         touched
     }
@@ -97,17 +100,17 @@ impl TestService {
     fn delete(&self, fixture: &mut Fixture) -> Touched {
         let service =
             json!({"metadata": {"namespace": self.name(self.number), "name": self.name(self.number)}});
-        fixture.cluster.on_service(Seen::Gone(serde_json::from_value(service).unwrap()))
+        fixture.cluster.on_service(WatchEvent::Deleted(serde_json::from_value(service).unwrap()))
     }
 
     /// Checks the cluster IPs and node ports element by element, without using the planner or the rules' digests.
     fn assert_in_kernel(&self, namespace: &Namespace) {
         let key = ServiceKey::new(&self.name(self.number), &self.name(self.number));
         let mut checked = 0;
-        for frontend in namespace.enter(|| service_endpoints(&key, &BOTH_FAMILIES).unwrap()) {
-            let expected_endpoints = |port, local: bool| -> BTreeSet<Place> {
+        for frontend in namespace.enter(|| service_endpoints(None, &key, &BOTH_FAMILIES).unwrap()) {
+            let expected_endpoints = |port, local: bool| -> BTreeSet<EndpointAddress> {
                 let chosen = self.endpoints.clone().filter(|n| !local || n % 3 == 0);
-                chosen.map(|n| Place { ip: address(frontend.family, 244, n), port }).collect()
+                chosen.map(|n| EndpointAddress { ip: address(frontend.family, 244, n), port }).collect()
             };
             let wanted = match frontend.key {
                 Key::AddressAndPort(ip, _, port) if ip == address(frontend.family, 96, self.number) => {
@@ -185,9 +188,9 @@ fn the_kernel_matches_the_plan_after_random_changes_and_restarts(
                     start_syncer(&namespace, if layout == Shared { KubeProxy } else { Shared }, &fixture);
                     syncer = open_syncer(&namespace, layout);
                 }
-                _ => syncer.touch(&other.set_service(&mut fixture), fixture.known()),
+                _ => syncer.touch(&other.set_service(&mut fixture), fixture.inputs()),
             }
-            syncer.touch(&test_service.set_service(&mut fixture), fixture.known());
+            syncer.touch(&test_service.set_service(&mut fixture), fixture.inputs());
             sync_until_idle(&mut syncer, &fixture, Instant::now());
             test_service.assert_in_kernel(&namespace);
             assert_programmed(&namespace, layout, &fixture);

@@ -68,11 +68,11 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
         let now = Instant::now();
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES);
         sync_until_idle(&mut syncer, &fixture, now);
-        assert!(!syncer.suspect().unwrap());
+        assert!(!syncer.resync().unwrap());
         // A new syncer knows nothing about the kernel's table, as after a restart.
         let mut restarted = Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES);
         let report = sync_until_idle(&mut restarted, &fixture, now);
-        assert_eq!((report.steps, report.put_right), (0, 0), "{report:?}");
+        assert_eq!((report.steps, report.repairs), (0, 0), "{report:?}");
         let before = list_table(&namespace, "ip");
         for edit in [
             "flush chain ip kube-proxy services",
@@ -82,7 +82,7 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
             "delete table ip kube-proxy",
         ] {
             namespace.run("nft", &[edit]);
-            assert!(syncer.suspect().unwrap(), "{edit}");
+            assert!(syncer.resync().unwrap(), "{edit}");
             let report = sync_until_idle(&mut syncer, &fixture, now);
             if edit.starts_with("flush") {
                 assert_eq!(
@@ -90,7 +90,7 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
                     "only the rules of the flushed chain must be rewritten: {report:?}"
                 );
             }
-            syncer.overdue(now + Duration::from_secs(2));
+            syncer.run_overdue_work(now + Duration::from_secs(2));
             assert_eq!(sorted_blocks(&list_table(&namespace, "ip")), sorted_blocks(&before), "{edit}");
         }
     });
@@ -108,14 +108,14 @@ fn a_readiness_change_is_one_transaction_of_three_steps() {
         let one_unready = json!([ready_endpoint("10.7.0.2", "one"),
             {"addresses": ["10.7.1.2"], "nodeName": "two", "conditions": {"ready": false}}]);
         let touched: Touched = fixture.set_slice("plain", "TCP", &one_unready);
-        syncer.touch(&touched, fixture.known());
+        syncer.touch(&touched, fixture.inputs());
         let report = sync_until_idle(&mut syncer, &fixture, now);
         assert_eq!((report.transactions, report.steps), (1, 3), "{report:?}");
         let chain = namespace.run("nft", &["list", "table", "ip", "kube-proxy"]);
         assert!(chain.contains("numgen random mod 1 map { 0 : 10.7.0.2 . 8080 }"), "{chain}");
-        syncer.touch(&fixture.delete_service("plain"), fixture.known());
+        syncer.touch(&fixture.delete_service("plain"), fixture.inputs());
         sync_until_idle(&mut syncer, &fixture, now);
-        syncer.overdue(now + Duration::from_secs(2));
+        syncer.run_overdue_work(now + Duration::from_secs(2));
         assert!(!list_table(&namespace, "ip").contains("demo/plain"));
         syncer.clean_up().unwrap();
         assert_eq!(namespace.run("nft", &["list", "tables"]), "");

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use service_nodeproxy::{
     config::{LocalTraffic, NodeView, RuleSettings},
-    sync::Known,
-    track::{Cluster, Seen, Touched},
+    sync::PlanInputs,
+    track::{Cluster, Touched, WatchEvent},
 };
 
 use crate::kube_proxy::with_api_defaults;
@@ -30,7 +30,7 @@ impl Fixture {
         let cidr =
             json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/12", "fd00:96::/112"]}});
         let objects = [(("ServiceCIDR", "kubernetes".to_owned()), cidr.clone())].into();
-        cluster.on_cidr(Seen::Object(serde_json::from_value(cidr).unwrap()));
+        cluster.on_cidr(WatchEvent::Object(serde_json::from_value(cidr).unwrap()));
         let pods = ["10.7.0.0/16", "fd00:70::/64"].map(|net| net.parse().unwrap());
         let settings = RuleSettings {
             local_traffic: LocalTraffic::ClusterCidrs(pods.to_vec()),
@@ -46,7 +46,7 @@ impl Fixture {
         let addresses: Vec<_> = ips.iter().map(|ip| json!({"type": "InternalIP", "address": ip})).collect();
         let node = json!({"metadata": {"name": "one"}, "status": {"addresses": addresses}});
         self.store("Node", node.clone());
-        self.cluster.on_node(Seen::Object(serde_json::from_value(node).unwrap()));
+        self.cluster.on_node(WatchEvent::Object(serde_json::from_value(node).unwrap()));
         self.node.info = self.cluster.node().unwrap().clone();
     }
 
@@ -54,8 +54,8 @@ impl Fixture {
         self.objects.insert((kind, object["metadata"]["name"].as_str().unwrap().to_owned()), object);
     }
 
-    pub(crate) fn known(&self) -> Known<'_> {
-        Known { cluster: &self.cluster, node: &self.node, settings: &self.settings }
+    pub(crate) fn inputs(&self) -> PlanInputs<'_> {
+        PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.settings }
     }
 
     /// Sets the Service `demo/NAME`. `spec` may also hold the Service's `status` and `annotations`.
@@ -63,7 +63,7 @@ impl Fixture {
         let status = spec.get("status").cloned().unwrap_or_else(|| json!({}));
         let service = json!({"metadata": {"namespace": "demo", "name": name, "annotations": spec["annotations"]}, "spec": spec, "status": status});
         self.store("Service", with_api_defaults(&service));
-        self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()))
+        self.cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()))
     }
 
     /// Sets the slice of the Service `demo/NAME`, with the port `http` at 8080 and this protocol.
@@ -84,7 +84,7 @@ impl Fixture {
             "labels": {"kubernetes.io/service-name": name}}, "addressType": family,
             "ports": [{"name": "http", "protocol": protocol, "port": port}], "endpoints": endpoints});
         self.store("EndpointSlice", slice.clone());
-        self.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()))
+        self.cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()))
     }
 
     /// Adds the Services `n0`, `n1` and so on, with two endpoints each.
@@ -93,11 +93,14 @@ impl Fixture {
         for n in 0..count {
             let (name, ip) = (format!("n{n}"), format!("10.97.{}.{}", n / 250, n % 250 + 1));
             self.set_service(&name, &json!({"clusterIPs": [ip], "ports": [{"name": "http", "port": 80}]}));
-            touched.merge(self.set_slice(
-                &name,
-                "TCP",
-                &json!([ready_endpoint("10.7.0.2", "one"), ready_endpoint("10.7.1.2", "two")]),
-            ));
+            touched.services.extend(
+                self.set_slice(
+                    &name,
+                    "TCP",
+                    &json!([ready_endpoint("10.7.0.2", "one"), ready_endpoint("10.7.1.2", "two")]),
+                )
+                .services,
+            );
         }
         touched
     }
@@ -105,7 +108,7 @@ impl Fixture {
     pub(crate) fn delete_service(&mut self, name: &str) -> Touched {
         self.objects.remove(&("Service", name.to_owned()));
         let service = json!({"metadata": {"namespace": "demo", "name": name}});
-        self.cluster.on_service(Seen::Gone(serde_json::from_value(service).unwrap()))
+        self.cluster.on_service(WatchEvent::Deleted(serde_json::from_value(service).unwrap()))
     }
 }
 

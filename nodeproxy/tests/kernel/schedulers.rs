@@ -60,7 +60,9 @@ fn set_service(
         let endpoints = endpoints
             .clone()
             .map(|host| ready_endpoint(&address(family, ENDPOINT_NETWORK, host).to_string(), "two"));
-        touched.merge(fixture.set_slice_with_port(&name, "TCP", 9090, &endpoints.collect()));
+        touched
+            .services
+            .extend(fixture.set_slice_with_port(&name, "TCP", 9090, &endpoints.collect()).services);
     }
     touched
 }
@@ -132,8 +134,8 @@ fn round_robin_keeps_a_separate_order_for_each_service(
         for (service, hosts) in [1..5, 11..15].into_iter().enumerate() {
             let reached: Vec<_> = reached.iter().copied().skip(service).step_by(2).collect();
             let endpoints = hosts.map(|host| address(family, ENDPOINT_NETWORK, host)).cycle();
-            let wanted: Vec<_> = endpoints.take(104).skip_while(|ip| *ip != reached[0]).take(100).collect();
-            assert_eq!(reached, wanted);
+            let desired: Vec<_> = endpoints.take(104).skip_while(|ip| *ip != reached[0]).take(100).collect();
+            assert_eq!(reached, desired);
         }
     }
 }

@@ -11,8 +11,8 @@ use serde_json::json;
 use service_api::address::Family;
 use service_nodeproxy::{
     nft::{
-        model::Op,
         netlink::Netlink,
+        op::Op,
         run::{Kernel, RunError},
         wire::Snapshot,
     },
@@ -76,11 +76,11 @@ fn kube_proxys_table_is_taken_over_without_breaking_connections() {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
         (sync_until_idle(&mut syncer, &fixture, Instant::now()), syncer)
     });
-    assert!(report.put_right > 0);
+    assert!(report.repairs > 0);
     assert_eq!(round_trip(&mut stream, *b"new!"), *b"new!");
     assert!(crate::network::request(&network.client, "10.96.0.30:80").ends_with("from 10.7.0.9"));
     // Unused chains are deleted a moment later. The table then equals a table that was written from scratch.
-    syncer.overdue(Instant::now() + std::time::Duration::from_secs(2));
+    syncer.run_overdue_work(Instant::now() + std::time::Duration::from_secs(2));
     fresh.enter(|| {
         sync_until_idle(&mut Syncer::new(Netlink::open().unwrap(), &[Family::V4]), &fixture, Instant::now())
     });
@@ -98,7 +98,7 @@ fn a_table_of_an_unknown_program_is_left_unchanged() {
     namespace.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
         let fixture = web_fixture();
-        let report = syncer.step(fixture.known(), Instant::now());
+        let report = syncer.step(fixture.inputs(), Instant::now());
         let error = report.stopped.expect("the sync must fail, because the table belongs to another program");
         assert!(matches!(error, RunError::Foreign { .. }), "{error}");
         assert!(error.to_string().contains("\"mine\""), "{error}");
@@ -115,7 +115,7 @@ struct FailingKernel {
 
 impl Kernel for FailingKernel {
     fn apply(&mut self, ops: &[Op], family: Family) -> Result<usize, RunError> {
-        let killed_error = || RunError::NotAllowed(std::io::Error::other("killed"));
+        let killed_error = || RunError::PermissionDenied(std::io::Error::other("killed"));
         self.transactions_left = self.transactions_left.checked_sub(1).ok_or_else(killed_error)?;
         self.kernel.apply(ops, family)
     }
@@ -140,13 +140,13 @@ fn a_restart_completes_a_partly_written_table() {
         sync_until_idle(&mut syncer, &fixture, Instant::now()).transactions
     });
     assert!(transactions >= 3, "{transactions}");
-    let wanted = sorted_blocks(&list_table(&uninterrupted, "ip"));
+    let desired = sorted_blocks(&list_table(&uninterrupted, "ip"));
     for transactions_left in 0..transactions {
         let namespace = Namespace::new();
         namespace.enter(|| {
             let now = Instant::now();
             let kernel = FailingKernel { kernel: Netlink::open().unwrap(), transactions_left };
-            let report: Report = Syncer::new(kernel, &[Family::V4]).step(fixture.known(), now);
+            let report: Report = Syncer::new(kernel, &[Family::V4]).step(fixture.inputs(), now);
             assert!(report.stopped.is_some(), "{transactions_left}");
             let mut next = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
             let report = sync_until_idle(&mut next, &fixture, now);
@@ -157,7 +157,7 @@ fn a_restart_completes_a_partly_written_table() {
         });
         assert_eq!(
             sorted_blocks(&list_table(&namespace, "ip")),
-            wanted,
+            desired,
             "after {transactions_left} transactions"
         );
     }

@@ -1,11 +1,11 @@
 //! Starts the whole proxy, and checks which existing UDP flows it moves to another endpoint and which flows it leaves unchanged.
 
-use std::{net::UdpSocket, thread::JoinHandle, time::Duration};
+use std::{net::UdpSocket, thread::JoinHandle};
 
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_nodeproxy::{
-    agent::{self, Options, Settings},
+    agent::{self, Settings},
     config::{Backend, NodePortAddresses},
     plan::RuleLayout,
 };
@@ -28,23 +28,18 @@ impl Agent {
         let server = format!("http://127.0.0.1:{}", serve(network, fixture));
         let settings = Settings {
             node_name: "one".to_owned(),
-            proxy_name: None,
             families: BOTH_FAMILIES.to_vec(),
             rules: fixture.settings.clone(),
-            health: None,
-            metrics: None,
-            bind_hard_fail: false,
-            sync_period: Duration::from_secs(30),
-            min_sync_period: Duration::ZERO,
+            backend,
+            layout,
+            ..Settings::default()
         };
-        let mut options = Options::default();
-        (options.backend, options.layout) = (backend, layout);
         let shutdown = CancellationToken::new();
         let token = shutdown.clone();
         let run = async move {
             let client = kube::Config::new(server.parse().unwrap()).try_into().unwrap();
             let registry = prometheus_client::registry::Registry::default();
-            agent::run_with(client, settings, options, registry, token).await.unwrap();
+            agent::run(client, settings, registry, token).await.unwrap();
         };
         Self(shutdown, Some(network.node.enter(|| std::thread::spawn(|| crate::iptables::block_on(run)))))
     }
@@ -132,7 +127,7 @@ fn the_flows_of_a_service_deleted_during_a_restart_are_removed(
     set_dns_service(&mut fixture, 1, &[], &json!([ready_endpoint("10.7.0.2", "one")]));
     match backend {
         Backend::Iptables => drop(Iptables::start(&network.node, &fixture)),
-        _ => drop(start_syncer(&network.node, layout, &fixture)),
+        Backend::Nftables => drop(start_syncer(&network.node, layout, &fixture)),
     }
     let flows = ["10.96.0.1:53", "192.168.7.1:30001"].map(|to| (open_flow(&network.client, to, "pod"), to));
     fixture.delete_service("dns-1");

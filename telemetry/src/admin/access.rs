@@ -12,7 +12,7 @@ use k8s_openapi::api::{
 };
 use kube::{Api, Client, api::PostParams};
 use parking_lot::Mutex;
-use service_client::error::{in_a_line, with_causes};
+use service_client::error::{single_line, with_causes};
 use tokio::{
     sync::Semaphore,
     time::{Instant, timeout},
@@ -151,13 +151,13 @@ impl Access {
             Err(error) if is_api_missing(&error) => {
                 return Err(forbidden(": the API server has no SubjectAccessReview API".to_owned()));
             }
-            Err(error) => return Err(Denied::Unknown(in_a_line(&with_causes(&error)))),
+            Err(error) => return Err(Denied::Unknown(single_line(&with_causes(&error)))),
         };
         if status.allowed && !status.denied.unwrap_or_default() {
             return Ok(());
         }
         let reason = status.reason.filter(|reason| !reason.is_empty());
-        Err(forbidden(reason.map_or_else(String::new, |reason| format!(": {}", in_a_line(&reason)))))
+        Err(forbidden(reason.map_or_else(String::new, |reason| format!(": {}", single_line(&reason)))))
     }
 
     async fn authenticate(&self, token: &str) -> Result<UserInfo, Denied> {
@@ -172,12 +172,12 @@ impl Access {
                 let reason = "the API server has no TokenReview API";
                 return Err(Denied::Unauthorized(reason.to_owned()));
             }
-            Err(error) => return Err(Denied::Unknown(in_a_line(&with_causes(&error)))),
+            Err(error) => return Err(Denied::Unknown(single_line(&with_causes(&error)))),
         };
         if !status.authenticated.unwrap_or_default() {
             let reason = status.error.filter(|error| !error.is_empty());
             let reason = reason.unwrap_or_else(|| "the API server rejected the token".to_owned());
-            return Err(Denied::Unauthorized(in_a_line(&reason)));
+            return Err(Denied::Unauthorized(single_line(&reason)));
         }
         Ok(status.user.unwrap_or_default())
     }

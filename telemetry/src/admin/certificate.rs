@@ -17,7 +17,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 use service_tls::{
-    Authority, TlsError, Validity,
+    CertificateAuthority, TlsError, Validity,
     expiry::{Credential, Monitor, Renewal, Usage},
     reload,
 };
@@ -72,8 +72,8 @@ impl ResolvesServerCert for Certificate {
 
 impl Certificate {
     /// Generates a certificate for `localhost` and `addresses`. Clients cannot verify it, because its CA is discarded.
-    pub fn made(addresses: &[IpAddr]) -> Result<Arc<Self>, CertificateError> {
-        let (chain, key) = Authority::generate()?.certificate(addresses)?;
+    pub fn self_signed(addresses: &[IpAddr]) -> Result<Arc<Self>, CertificateError> {
+        let (chain, key) = CertificateAuthority::generate()?.certificate(addresses)?;
         let generated = CertifiedKey::from_der(chain, key, &service_tls::crypto_provider())?;
         Ok(Arc::new(Self { files: None, current: RwLock::new(Arc::new(generated)) }))
     }
@@ -165,7 +165,7 @@ mod tests {
         let missing = Certificate::from_files(&certificate, &key).unwrap_err().to_string();
         assert!(missing.starts_with("--tls-cert-file ") && missing.contains("tls.crt"), "{missing}");
         // Generating a CA is a simple way to get a certificate file and a key file.
-        Authority::load_or_generate(dir.path()).unwrap();
+        CertificateAuthority::load_or_generate(dir.path()).unwrap();
         std::fs::rename(dir.path().join("ca.crt"), &certificate).unwrap();
         std::fs::rename(dir.path().join("ca.key"), &key).unwrap();
         let served = Certificate::from_files(&certificate, &key).unwrap();
@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(served.current.read().cert, first, "unusable files change nothing");
         let mut monitored = service_tls::expiry::monitored().into_iter();
         assert!(monitored.any(|credential| Path::new(&credential.file) == certificate));
-        Authority::load_or_generate(&dir.path().join(".")).unwrap();
+        CertificateAuthority::load_or_generate(&dir.path().join(".")).unwrap();
         std::fs::rename(dir.path().join("ca.crt"), &certificate).unwrap();
         std::fs::rename(dir.path().join("ca.key"), &key).unwrap();
         served.reload(files).unwrap();

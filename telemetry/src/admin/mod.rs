@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use access::Access;
 pub use certificate::{Certificate, CertificateError};
-pub use routes::Shown;
+pub use routes::AdminState;
 
 /// A port that is bound but does not serve requests yet.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ pub fn bind_shared(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Boun
 }
 
 /// Binds a port as [`bind`] does. `flag` is the flag that sets the port, for the error message.
-pub async fn listen(ip: IpAddr, port: u16, flag: &'static str) -> Result<TcpListener, BindError> {
+pub(crate) async fn listen(ip: IpAddr, port: u16, flag: &'static str) -> Result<TcpListener, BindError> {
     let address = SocketAddr::new(ip, port);
     let listener = if ip.is_unspecified() {
         match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
@@ -101,7 +101,7 @@ impl Bound {
     }
 
     /// Serves the readiness, metrics and log levels in `state` until `shutdown` is cancelled, and then closes the open connections.
-    pub async fn serve(self, state: Shown, shutdown: CancellationToken) {
+    pub async fn serve(self, state: AdminState, shutdown: CancellationToken) {
         let options = Options { grace: Duration::ZERO, ..Options::default() };
         let Self { listener, tls, .. } = self;
         server::serve(listener, move || Arc::clone(&tls), routes::router(state), options, shutdown).await;

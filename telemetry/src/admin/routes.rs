@@ -13,20 +13,17 @@ use axum::{
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
-use service_controllers_runtime::{
-    readiness::Readiness,
-    report::metrics::{CONTENT_TYPE, exposition},
-};
-
+use service_client::metrics::{CONTENT_TYPE, exposition};
+use service_controllers_runtime::readiness::Readiness;
 use tower::ServiceExt as _;
 
 use super::access::Access;
-use crate::levels::{AllLevels, find};
+use crate::levels::{self, Levels};
 use crate::trace::{Verbosity, VerbosityError};
 
 /// The state that the port serves, and its access control.
 #[derive(Debug, Clone)]
-pub struct Shown {
+pub struct AdminState {
     /// Whether the process is ready.
     pub readiness: Readiness,
     /// The metrics of the process.
@@ -39,7 +36,7 @@ pub struct Shown {
     pub page: Option<Router>,
 }
 
-pub(super) fn router(mut state: Shown) -> Router {
+pub(super) fn router(mut state: AdminState) -> Router {
     let page = state.page.take();
     let guarded = Router::new()
         .route("/livez", get(|| async { "ok" }))
@@ -71,7 +68,7 @@ async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) 
 }
 
 /// Reports readiness as Kubernetes components do: briefly, or with a line for each check if the query has `?verbose`.
-async fn readyz(State(state): State<Shown>, RawQuery(query): RawQuery) -> (StatusCode, String) {
+async fn readyz(State(state): State<AdminState>, RawQuery(query): RawQuery) -> (StatusCode, String) {
     let pending = state.readiness.pending();
     let mut parameters = query.iter().flat_map(|query| query.split('&'));
     let verbose = parameters.any(|part| part.split('=').next() == Some("verbose"));
@@ -85,7 +82,7 @@ async fn readyz(State(state): State<Shown>, RawQuery(query): RawQuery) -> (Statu
     (code, if verbose { state.readiness.verbose() + &summary } else { summary })
 }
 
-async fn metrics(State(state): State<Shown>) -> Response {
+async fn metrics(State(state): State<AdminState>) -> Response {
     match exposition(&state.metrics.read()) {
         Ok(text) => ([("content-type", CONTENT_TYPE)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
@@ -108,7 +105,7 @@ fn internal_error(error: VerbosityError) -> ErrorResponse {
 }
 
 /// Changes the log level, through the same endpoint as in Kubernetes components.
-async fn put_verbosity(State(state): State<Shown>, body: String) -> Result<String, ErrorResponse> {
+async fn put_verbosity(State(state): State<AdminState>, body: String) -> Result<String, ErrorResponse> {
     let level = parse_level(&body)?;
     state.verbosity.set(level).map_err(internal_error)?;
     tracing::info!(level, "verbosity changed");
@@ -116,8 +113,8 @@ async fn put_verbosity(State(state): State<Shown>, body: String) -> Result<Strin
 }
 
 /// Returns the global log level, and the levels of the controllers that override it.
-async fn levels(State(state): State<Shown>) -> Json<Value> {
-    let AllLevels { global, by_controller } = state.verbosity.all_levels();
+async fn levels(State(state): State<AdminState>) -> Json<Value> {
+    let Levels { global, by_controller } = state.verbosity.levels();
     let controllers: Value = by_controller
         .into_iter()
         .map(|(controller, level)| (controller.name(), Value::from(level)))
@@ -127,7 +124,7 @@ async fn levels(State(state): State<Shown>) -> Json<Value> {
 
 /// Sets the log level of one controller.
 async fn put_controller_level(
-    State(state): State<Shown>,
+    State(state): State<AdminState>,
     Path(name): Path<String>,
     body: String,
 ) -> Result<String, ErrorResponse> {
@@ -138,16 +135,16 @@ async fn put_controller_level(
 
 /// Removes a controller's own log level, so that it uses the global level again.
 async fn delete_controller_level(
-    State(state): State<Shown>,
+    State(state): State<AdminState>,
     Path(name): Path<String>,
 ) -> Result<String, ErrorResponse> {
     set_controller_level(&state, &name, None)?;
     Ok(format!("{name} logs at the global level\n"))
 }
 
-fn set_controller_level(state: &Shown, name: &str, level: Option<u8>) -> Result<(), ErrorResponse> {
-    let controller = find(service_controllers_runtime::controller::ControllerId::all(), name)
-        .map_err(|error| (StatusCode::NOT_FOUND, format!("{error}\n")))?;
+fn set_controller_level(state: &AdminState, name: &str, level: Option<u8>) -> Result<(), ErrorResponse> {
+    let controller =
+        levels::controller(name).map_err(|error| (StatusCode::NOT_FOUND, format!("{error}\n")))?;
     state.verbosity.set_level(controller, level).map_err(internal_error)?;
     tracing::info!(level, controller = controller.name(), "verbosity changed");
     Ok(())

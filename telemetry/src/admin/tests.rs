@@ -28,20 +28,20 @@ async fn get(address: SocketAddr, path: &str) -> String {
 
 /// Binds a port on which the comma-separated paths in `open` need no authorization. All other paths are denied, because the fake API server
 /// serves neither TokenReviews nor SubjectAccessReviews. Returns the bound port and the state to pass to `serve`.
-async fn bind_port(ip: &str, open: &str) -> (Bound, Shown) {
+async fn bind_port(ip: &str, open: &str) -> (Bound, AdminState) {
     let not_found_server = service_fn(|_: Request<Body>| async {
         let body = Bytes::from_static(br#"{"kind":"Status","code":404,"reason":"NotFound"}"#);
         Ok::<_, std::convert::Infallible>(Response::builder().status(404).body(Body::from(body)).unwrap())
     });
     let open = open.split(',').map(|path| path.parse().unwrap()).collect();
-    let state = Shown {
+    let state = AdminState {
         readiness: Readiness::default(),
         metrics: Arc::new(RwLock::new(Registry::default())),
         verbosity: Verbosity::default(),
         access: Arc::new(Access::new(kube::Client::new(not_found_server, "default"), open)),
         page: None,
     };
-    let tls = Certificate::made(&[]).unwrap().server_config().unwrap();
+    let tls = Certificate::self_signed(&[]).unwrap().server_config().unwrap();
     (bind(ip.parse().unwrap(), 0, tls).await.unwrap(), state)
 }
 
@@ -58,7 +58,7 @@ async fn readiness_and_metrics_are_served_until_shutdown() {
     assert!(get(address, "/readyz").await.starts_with("HTTP/1.1 200"));
     assert!(get(address, "/readyz?verbose").await.ends_with("[+]caches ok\nreadyz check passed\n"));
     assert!(get(address, "/metrics").await.contains("text/plain; version=0.0.4"));
-    let tls = Certificate::made(&[]).unwrap().server_config().unwrap();
+    let tls = Certificate::self_signed(&[]).unwrap().server_config().unwrap();
     let bind_error = bind(address.ip(), address.port(), tls).await.unwrap_err().to_string();
     assert!(bind_error.contains("--secure-port"), "{bind_error}");
     shutdown.cancel();

@@ -28,7 +28,7 @@ impl FromStr for OpenPath {
 
 impl OpenPath {
     /// Whether `path` matches this open path.
-    pub fn includes(&self, path: &str) -> bool {
+    pub(crate) fn includes(&self, path: &str) -> bool {
         if self.is_prefix { path.starts_with(&self.text) } else { path == self.text }
     }
 }

@@ -11,11 +11,11 @@ const MILLION: i32 = 1_000_000;
 
 /// Where spans go and how many traces are kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TracingConfig {
+pub(crate) struct TracingConfig {
     /// The collector, as a URL.
-    pub endpoint: String,
+    pub(crate) endpoint: String,
     /// The number of traces that are sampled per million, from 0 to 1,000,000.
-    pub sampling_rate_per_million: u32,
+    pub(crate) sampling_rate_per_million: u32,
 }
 
 /// Why a file is not a valid tracing configuration.
@@ -52,14 +52,8 @@ struct File {
 impl TracingConfig {
     /// Reads a file's text, YAML or JSON.
     ///
-    /// # Errors
-    /// Fails if the text is not a `TracingConfiguration`, or has an invalid endpoint or rate.
-    pub fn parse(text: &str) -> Result<Self, TracingConfigError> {
-        Self::parse_with(text, || None)
-    }
-
-    /// Like [`parse`](Self::parse). If the file has no endpoint, the result of `fallback` is used, or else the default endpoint.
-    pub(super) fn parse_with(
+    /// If the file has no endpoint, the result of `fallback` is used, or else the default endpoint.
+    pub(super) fn parse(
         text: &str,
         fallback: impl FnOnce() -> Option<String>,
     ) -> Result<Self, TracingConfigError> {
@@ -82,7 +76,7 @@ impl TracingConfig {
     /// Whether the trace with this ID is sampled. IDs are uniformly distributed, and a trace that is sampled at one rate is also sampled at
     /// every higher rate.
     #[must_use]
-    pub fn keeps(&self, id: u64) -> bool {
+    pub(crate) fn keeps(&self, id: u64) -> bool {
         let limit = (u128::from(self.sampling_rate_per_million) << 64) / 1_000_000;
         u128::from(id) < limit
     }
@@ -110,9 +104,10 @@ mod tests {
     use super::*;
 
     fn parse(rest: &str) -> Result<TracingConfig, TracingConfigError> {
-        TracingConfig::parse(&format!(
-            "apiVersion: apiserver.config.k8s.io/v1\nkind: TracingConfiguration\n{rest}"
-        ))
+        TracingConfig::parse(
+            &format!("apiVersion: apiserver.config.k8s.io/v1\nkind: TracingConfiguration\n{rest}"),
+            || None,
+        )
     }
 
     #[test]
@@ -148,13 +143,13 @@ mod tests {
     #[case("endpoint: file:2", "http://file:2/")]
     fn the_fallback_applies_only_if_the_file_has_no_endpoint(#[case] rest: &str, #[case] endpoint: &str) {
         let text = format!("apiVersion: apiserver.config.k8s.io/v1\nkind: TracingConfiguration\n{rest}");
-        let config = TracingConfig::parse_with(&text, || Some("http://fallback:1/".to_owned()));
+        let config = TracingConfig::parse(&text, || Some("http://fallback:1/".to_owned()));
         assert_eq!(config.unwrap().endpoint, endpoint);
     }
 
     #[test]
     fn another_kind_is_rejected() {
-        let error = TracingConfig::parse("apiVersion: v1\nkind: Service\n").unwrap_err();
+        let error = TracingConfig::parse("apiVersion: v1\nkind: Service\n", || None).unwrap_err();
         assert!(error.to_string().starts_with("v1 Service is not"), "{error}");
     }
 

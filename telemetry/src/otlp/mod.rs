@@ -24,7 +24,8 @@ use opentelemetry_sdk::{
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-pub use config::{TracingConfig, TracingConfigError};
+pub(crate) use config::TracingConfig;
+pub use config::TracingConfigError;
 use environment::Environment;
 pub use reconciles::Reconciles;
 
@@ -71,10 +72,10 @@ pub enum TracingError {
 ///
 /// # Errors
 /// Fails if the file cannot be read or is invalid, or if the exporter cannot be set up.
-pub fn start_by(file: &Path) -> Result<(Reconciles, Sending), TracingError> {
+pub fn start_from_file(file: &Path) -> Result<(Reconciles, ExportHandle), TracingError> {
     let text = std::fs::read_to_string(file)
         .map_err(|source| TracingError::File { file: file.to_owned(), source })?;
-    let config = TracingConfig::parse_with(&text, || Environment::of_process().endpoint())
+    let config = TracingConfig::parse(&text, || Environment::of_process().endpoint())
         .map_err(|source| TracingError::Config { file: file.to_owned(), source })?;
     let (spans, export) = start(&config)?;
     Ok((Reconciles::new(config, spans), export))
@@ -82,7 +83,7 @@ pub fn start_by(file: &Path) -> Result<(Reconciles, Sending), TracingError> {
 
 /// The export queue.
 #[derive(Debug, Clone)]
-pub struct Spans {
+pub(crate) struct Spans {
     processor: Arc<BatchSpanProcessor>,
     queue_size: usize,
     counts: Arc<Mutex<Counts>>,
@@ -99,7 +100,7 @@ struct Counts {
 
 impl Spans {
     /// Queues a span, or drops it if the queue is full.
-    pub fn send(&self, span: SpanData) {
+    pub(crate) fn send(&self, span: SpanData) {
         let mut counts = self.counts.lock();
         if counts.queued < self.queue_size {
             counts.queued += 1;
@@ -112,9 +113,9 @@ impl Spans {
 
 /// A handle that stops the export at shutdown.
 #[derive(Debug)]
-pub struct Sending(Arc<BatchSpanProcessor>);
+pub struct ExportHandle(Arc<BatchSpanProcessor>);
 
-impl Sending {
+impl ExportHandle {
     /// Exports the queued spans and stops, waiting no longer than five seconds.
     pub async fn finish(self) {
         let _ = tokio::task::spawn_blocking(move || self.0.shutdown_with_timeout(TIMEOUT)).await;
@@ -125,7 +126,7 @@ impl Sending {
 ///
 /// # Errors
 /// Fails if the endpoint is invalid.
-pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
+pub(crate) fn start(config: &TracingConfig) -> Result<(Spans, ExportHandle), OtlpError> {
     let environment = Environment::of_process();
     let timeout = environment.timeout().unwrap_or(TIMEOUT);
     let batch_delay = environment.batch_delay().unwrap_or(BATCH_DELAY);
@@ -147,7 +148,7 @@ pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
         .with_scheduled_delay(batch_delay)
         .build();
     let processor = Arc::new(BatchSpanProcessor::new(exporter, batches));
-    Ok((Spans { processor: Arc::clone(&processor), queue_size, counts }, Sending(processor)))
+    Ok((Spans { processor: Arc::clone(&processor), queue_size, counts }, ExportHandle(processor)))
 }
 
 /// Our default attributes, overridden by the `detected` attributes, which come from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`.

@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
-use service_controllers_runtime::report::look::{ReconcileId, Times, WRITES};
-use service_controllers_runtime::report::reconcile::{Listener, Reconcile, Report, Written};
+use service_controllers_runtime::report::clock::{ReconcileId, Times, WRITES};
+use service_controllers_runtime::report::reconcile::{Listener, Report, Written};
 
 use super::{Spans, TracingConfig};
 
@@ -25,7 +25,7 @@ pub struct Reconciles {
 impl Reconciles {
     /// A listener that exports to `spans`.
     #[must_use]
-    pub fn new(config: TracingConfig, spans: Spans) -> Self {
+    pub(crate) fn new(config: TracingConfig, spans: Spans) -> Self {
         let scope =
             InstrumentationScope::builder("service-controllers").with_version(env!("CARGO_PKG_VERSION"));
         Self { config, spans, scope: scope.build() }
@@ -37,11 +37,7 @@ impl Listener for Reconciles {
         self.config.keeps(id.number())
     }
 
-    fn reconciled(&self, reconcile: &Reconcile<'_>) {
-        reconcile.as_report(|report| self.reported(report));
-    }
-
-    fn reported(&self, reconcile: &Report<'_>) {
+    fn reconciled(&self, reconcile: &Report<'_>) {
         for span in spans(reconcile, SystemTime::now(), &self.scope) {
             self.spans.send(span);
         }
@@ -50,9 +46,9 @@ impl Listener for Reconciles {
 
 /// The spans of a reconcile that ended at `now`. The first span is the root.
 fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) -> Vec<SpanData> {
-    let Times { gathering, queued, planning, writing } = reconcile.times;
+    let Times { batching, queued, planning, writing } = reconcile.times;
     let reconcile_trace = Trace { id: reconcile.id, scope };
-    // `gathering` is the time spent batching watch events. Each phase starts where the previous phase ends.
+    // Each phase starts where the previous phase ends.
     let began = now - reconcile.times.total();
     let at = |offset: Duration| began + offset;
     let mut root = reconcile_trace.span(
@@ -65,10 +61,10 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
     if reconcile.failed > 0 {
         root.status = Status::error(format!("{} writes failed", reconcile.failed));
     }
-    let planning_began = gathering + queued;
+    let planning_began = batching + queued;
     let parts = [
-        ("gather", Duration::ZERO, gathering),
-        ("queue", gathering, queued),
+        ("gather", Duration::ZERO, batching),
+        ("queue", batching, queued),
         ("plan", planning_began, planning),
         ("write", planning_began + planning, writing),
     ];
@@ -84,10 +80,10 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
         ));
     }
     for written in reconcile.written {
-        let name = format!("{} {}", written.verb.name(), written.resource.plural());
+        let name = format!("{} {}", written.verb.name(), written.resource.resource());
         // This span must have the ID that the request sent in its `traceparent` header. Its number is the write's position in the
         // reconcile (`place`) plus the offset `WRITES`.
-        let (sent, number) = (planning_began + written.sent, WRITES + written.place);
+        let (sent, number) = (planning_began + written.sent, WRITES + written.index);
         let times = (at(sent), at(sent + written.took));
         spans.push(reconcile_trace.span(
             number,
@@ -167,9 +163,11 @@ fn write_attributes(reconcile: &Report<'_>, written: &Written) -> Vec<KeyValue> 
 
 #[cfg(test)]
 mod tests {
-    use service_client::api::{Resource, Verb};
-    use service_controllers_runtime::controller::{Controller, Key};
-    use service_controllers_runtime::report::reconcile::{Decision, Listeners};
+    use service_client::api::Verb;
+    use service_client::objects::ObjectKind;
+    use service_client::watch::cache::ObjectName;
+    use service_controllers_runtime::controller::Controller;
+    use service_controllers_runtime::report::reconcile::{Decision, EndpointChanges, Listeners};
     use service_controllers_runtime::report::trigger::{Event, Trigger};
 
     use super::*;
@@ -180,30 +178,32 @@ mod tests {
 
     #[test]
     fn a_reconcile_is_one_trace_with_its_phases_in_order() {
-        let key = Key::new(Controller::Slices, &"demo".into(), &"hello".into());
         let (trigger, id) = (Trigger::of(Event::ServiceAdded), Listeners::default().begin().id);
         let written = Written {
             verb: Verb::Create,
-            resource: Resource::Slices,
+            resource: ObjectKind::Slices,
             name: "hello-x".into(),
             before: None,
             after: Some(7),
             endpoints: Some(1),
-            place: 3,
+            index: 3,
             sent: ms(2),
             took: ms(5),
         };
-        let reconcile = Reconcile {
+        let report = Report {
             id,
-            key: &key,
+            controller: Controller::Slices,
+            object: &ObjectName::new("demo", "hello"),
+            endpoints: &EndpointChanges::default(),
+            delay: None,
             trigger: &trigger,
-            decision: Decision::Words("create a slice"),
-            written: vec![written],
+            decision: Decision::Text("create a slice"),
+            written: &[written],
             failed: 1,
-            times: Times { gathering: ms(20), queued: ms(1), planning: ms(2), writing: ms(5) },
+            times: Times { batching: ms(20), queued: ms(1), planning: ms(2), writing: ms(5) },
         };
         let now = SystemTime::UNIX_EPOCH + ms(1000);
-        let spans = reconcile.as_report(|report| spans(report, now, &InstrumentationScope::default()));
+        let spans = spans(&report, now, &InstrumentationScope::default());
         let since = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
         let seen: Vec<_> =
             spans.iter().map(|span| (&*span.name, since(span.start_time), since(span.end_time))).collect();

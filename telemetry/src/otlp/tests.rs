@@ -36,7 +36,8 @@ fn span(number: u64) -> SpanData {
 
 fn config(endpoint: &str) -> TracingConfig {
     let kind = "apiVersion: apiserver.config.k8s.io/v1\nkind: TracingConfiguration\n";
-    TracingConfig::parse(&format!("{kind}endpoint: {endpoint}\nsamplingRatePerMillion: 1000000\n")).unwrap()
+    TracingConfig::parse(&format!("{kind}endpoint: {endpoint}\nsamplingRatePerMillion: 1000000\n"), || None)
+        .unwrap()
 }
 
 #[tokio::test]

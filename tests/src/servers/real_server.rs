@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use service_tls::Authority;
+use service_tls::CertificateAuthority;
 use tempfile::TempDir;
 use tokio::{process::Command, sync::Mutex};
 
@@ -122,7 +122,8 @@ impl RealServer {
         };
         let etcd = setup.start_etcd()?;
         // Any key and certificate can sign and verify service account tokens, so the CA's key and certificate are reused for that.
-        Authority::load_or_generate(dir.path()).map_err(|error| std::io::Error::other(error.to_string()))?;
+        CertificateAuthority::load_or_generate(dir.path())
+            .map_err(|error| std::io::Error::other(error.to_string()))?;
         std::fs::write(dir.path().join("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
         let mut server = setup.start_api_server()?;
         let url = format!("https://127.0.0.1:{}", setup.port);

@@ -34,13 +34,9 @@ use kube::{Api, Client};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use service_allocators::PortSharing;
-use service_controllers::allocation::{self, Gauges, Repair, Settings};
-use service_controllers::controller::Controller;
-use service_controllers::leadership::Leadership;
-use service_controllers::readiness::Readiness;
-use service_controllers::report::metrics::Metrics;
-use service_controllers::report::reconcile::Listeners;
+use service_controllers::runtime::{self, ControllerSet};
+use service_controllers_allocation::allocation::Settings;
+use service_controllers_runtime::controller::Controller;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::{LabConfig, Portless};
 use service_tests::faults::seeds::quick_or_full;
@@ -73,26 +69,20 @@ fn unauthenticated_router(lab: &Portless) -> axum::Router {
 }
 
 fn settings() -> Settings {
-    Settings {
-        controllers: [Controller::Allocation].into(),
-        node_ports: "30000-32767".parse().unwrap(),
-        sharing: PortSharing::WithinService,
-        leadership: Leadership::without_election(),
-        kube_api_qps: 0.0,
-        kube_api_burst: 0,
-        metrics: Metrics::default(),
-        readiness: Readiness::default(),
-        repair: Repair::default(),
-        protect: false,
-        gauges: Gauges::default(),
-        told: Listeners::default(),
-        failures: Arc::default(),
-    }
+    Settings { controllers: [Controller::Allocation].into(), ..Settings::default() }
+}
+
+/// Runs only the controllers of the ledger, without an election or a rate limit.
+async fn run_ledger(client: Client, settings: Settings, shutdown: CancellationToken) {
+    let shared =
+        runtime::Settings { controllers: [].into(), kube_api_qps: 0.0, ..runtime::Settings::default() };
+    let set = ControllerSet { ledger: Some(settings), ..ControllerSet::new(shared) };
+    Box::pin(set.run(client, shutdown)).await.unwrap();
 }
 
 /// Starts the allocation controller as the leader, without an election.
 fn start_leader(client: Client) -> JoinHandle<()> {
-    tokio::spawn(allocation::start(client, settings(), CancellationToken::new()))
+    tokio::spawn(run_ledger(client, settings(), CancellationToken::new()))
 }
 
 fn service(name: &str, spec: &Value) -> Service {

@@ -8,10 +8,10 @@ use http::{Method, Request};
 use kube::Client;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::{Value, json};
-use service_controllers::allocation::{self, Settings};
-use service_controllers::controller::Controller;
-use service_controllers::ledger::SERVICE_UID;
 use service_controllers::runtime;
+use service_controllers_allocation::allocation::Settings;
+use service_controllers_allocation::ledger::SERVICE_UID;
+use service_controllers_runtime::controller::Controller;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
@@ -52,7 +52,7 @@ fn spawn_ledger(client: Client, stop: CancellationToken) {
         Controller::Pools,
     ];
     let settings = Settings { controllers: controllers.into(), ..settings() };
-    tokio::spawn(allocation::start(client, settings, stop));
+    tokio::spawn(crate::run_ledger(client, settings, stop));
 }
 
 fn spawn_cidrs(client: Client, stop: CancellationToken) {
@@ -62,7 +62,7 @@ fn spawn_cidrs(client: Client, stop: CancellationToken) {
         service_cidr_grace: Duration::ZERO,
         ..runtime::Settings::default()
     };
-    tokio::spawn(runtime::start(client, settings, stop));
+    tokio::spawn(runtime::ControllerSet::new(settings).run(client, stop));
 }
 
 /// Nested, equal and dual-stack ServiceCIDRs, and addresses inside them and at their edges.

@@ -198,7 +198,7 @@ async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted(
     assert_eq!((code, is_in_pool(&created)), (201, false), "{created}");
     // This webhook's certificate comes from a CA that the API server does not trust.
     let dir = tempfile::tempdir().unwrap();
-    service_tls::Authority::load_or_generate(dir.path()).unwrap();
+    service_tls::CertificateAuthority::load_or_generate(dir.path()).unwrap();
     let file = |flag: &str, name: &str| format!("--{flag}={}", dir.path().join(name).display());
     let files = [file("tls-cert-file", "ca.crt"), file("tls-private-key-file", "ca.key")];
     let untrusted_webhook = Webhook::start(&server, Account::Webhook, &[&files[0], &files[1]]).await;

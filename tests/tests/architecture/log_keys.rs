@@ -112,8 +112,7 @@ fn the_reference_lists_exactly_the_keys_that_the_program_logs() {
     let constants = read(&root("controllers/runtime/src/report/format.rs"));
     let files = SOURCES.iter().filter(|(name, _)| **name != "tests").flat_map(|(_, sources)| &sources.files);
     let mut found = BTreeSet::new();
-    // The `compat` modules log only for other programs that use the released Rust items.
-    for file in files.filter(|file| !file.to_string_lossy().contains("/src/compat")) {
+    for file in files {
         let source = fs::read_to_string(file).unwrap();
         let called: Vec<_> =
             MACROS.iter().filter(|(name, _)| source.contains(&format!("{name}!("))).collect();

@@ -232,10 +232,7 @@ fn cycles<'a>(dependencies: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&
 fn the_modules_of_a_crate_have_no_dependency_cycles() {
     let mut found = Vec::new();
     for name in CRATES {
-        let mut references = SOURCES[name].references.clone();
-        // Ignore references to `compat`. Modules re-export their deprecated items from `compat`, which in turn depends on those modules.
-        references.retain(|reference| reference.to.first().is_none_or(|module| module != "compat"));
-        for (parent, dependencies) in dependencies(&references) {
+        for (parent, dependencies) in dependencies(&SOURCES[name].references) {
             for (module, used) in cycles(&dependencies) {
                 let used: Vec<_> = used.into_iter().collect();
                 found.push(format!("{name}: {}::{{{module} -> {}}}", parent.join("::"), used.join(", ")));
@@ -341,10 +338,9 @@ fn only_the_client_crate_starts_watches() {
 fn every_watch_is_supervised() {
     let mut found = BTreeSet::new();
     for name in CRATES.iter().filter(|name| **name != "client") {
-        for Reference { from, to } in &SOURCES[name].references {
+        for Reference { to, .. } in &SOURCES[name].references {
             let path: Vec<&str> = to.iter().map(|part| part.trim_start_matches(':')).collect();
-            let is_compat = from.first().is_some_and(|module| module == "compat");
-            if !is_compat && matches!(path[..], [.., "stream", "follow" | "follow_with" | "events"]) {
+            if matches!(path[..], [.., "stream", "follow" | "events"]) {
                 found.insert(*name);
             }
         }

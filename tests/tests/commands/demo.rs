@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, path::Path, process::Stdio, time::Duration};
 
-use service_client::connect::{Watched, connect};
+use service_client::connect::{ClientHooks, connect};
+use service_client::protobuf::ContentType;
 use service_tests::{
     cli::{guide, user::has, zsh},
     eventually::eventually,
@@ -142,7 +143,10 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
         "{ending}"
     );
 
-    let client = connect(Some(dir.path().join("kc").as_path()), Watched::default()).await.unwrap();
+    let client =
+        connect(Some(dir.path().join("kc").as_path()), ClientHooks::default(), ContentType::default())
+            .await
+            .unwrap();
     let pods: kube::Api<k8s_openapi::api::core::v1::Pod> = kube::Api::namespaced(client, "demo");
     let pods = pods.list(&kube::api::ListParams::default()).await.unwrap().items;
     let pod = pods[0].metadata.name.as_deref().unwrap();
@@ -192,8 +196,13 @@ async fn a_restarted_lab_restores_its_nodes_from_the_data_directory() {
         assert!(!lab.output().contains("no nodes"), "{}", lab.output());
         has(&lab.output(), &["--controllers='*,-endpointslice-controller,-endpoints-controller,-"]);
 
-        let client =
-            connect(Some(dir.path().join("data/kubeconfig").as_path()), Watched::default()).await.unwrap();
+        let client = connect(
+            Some(dir.path().join("data/kubeconfig").as_path()),
+            ClientHooks::default(),
+            ContentType::default(),
+        )
+        .await
+        .unwrap();
         let pods = kube::Api::<Pod>::default_namespaced(client.clone());
         let manifest = serde_json::json!({"metadata": {"name": pod}, "spec": {"containers": [{"name": "c", "image": "web"}]}});
         pods.create(&kube::api::PostParams::default(), &serde_json::from_value(manifest).unwrap())

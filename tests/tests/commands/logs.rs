@@ -4,8 +4,8 @@
 use std::{fmt::Write as _, fs, process::Stdio};
 
 use serde_json::json;
-use service_controller_manager::logs::parse;
-use service_controllers::report::format;
+use service_controllers_runtime::report::format;
+use service_history::logs::find_lines;
 use service_tests::{
     cli::{guide::TIMEOUT, user::has},
     eventually::eventually,
@@ -529,7 +529,7 @@ async fn the_fatal_error_of_a_leader_parses_as_a_log_line() {
         .unwrap();
     replica.until_logged(&["ERROR"]).await.unwrap();
     let log = replica.output();
-    let fatal = log.lines().filter_map(parse).find(|line| line.level.as_str() == "ERROR").unwrap();
+    let fatal = log.lines().flat_map(find_lines).find(|line| line.level.as_str() == "ERROR").unwrap();
     has(&fatal.message.to_lowercase(), &["lease"]);
     replica.server.stop().await.unwrap();
 }

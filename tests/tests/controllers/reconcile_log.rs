@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use serde_json::{Value, json};
-use service_controller_manager::logs::{Line, parse};
+use service_history::logs::{Line, find_lines};
 use service_tests::servers::process::clean_command;
 use service_tests::servers::{
     account::Account,
@@ -50,7 +50,7 @@ async fn set_ready(cluster: &ExternalControllers, ready: bool) -> Value {
 async fn last_write(cluster: &ExternalControllers) -> Line {
     cluster.until_logged(&["no longer ready"]).await.unwrap();
     let output = cluster.output();
-    let mut wrote = output.lines().filter_map(parse).filter(|line| line.message == "wrote slices");
+    let mut wrote = output.lines().flat_map(find_lines).filter(|line| line.message == "wrote slices");
     wrote.next_back().unwrap_or_else(|| panic!("the log has no parsable \"wrote slices\" line:\n{output}"))
 }
 
@@ -130,7 +130,7 @@ async fn the_log_explains_why_an_endpoint_was_removed() {
     }
     let log = cluster.output();
     let writes: Vec<Line> =
-        log.lines().filter_map(parse).filter(|line| line.message == "wrote slices").collect();
+        log.lines().flat_map(find_lines).filter(|line| line.message == "wrote slices").collect();
     let decisions: Vec<&str> = writes.iter().filter_map(|line| line.field("decision")).collect();
     assert_eq!(decisions.iter().filter(|decision| decision.contains("+1 endpoint")).count(), 1, "{log}");
     assert!(decisions.last().unwrap().starts_with("-1 endpoint"), "{log}");
@@ -333,7 +333,7 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
     cluster.until_logged(&["wrote service pool", "gold"]).await.unwrap();
     cluster.until_logged(&["wrote node port range", "kubernetes"]).await.unwrap();
     let output = cluster.output();
-    let lines: Vec<Line> = output.lines().filter_map(parse).collect();
+    let lines: Vec<Line> = output.lines().flat_map(find_lines).collect();
     let of_web = |line: &&Line| line.object().as_deref() == Some("default/web");
     let line = lines.iter().filter(of_web).find(|line| line.message == "wrote addresses and ports").unwrap();
     let field = |name: &str| line.field(name).unwrap_or_else(|| panic!("{name} is not in {line:?}"));
@@ -368,7 +368,7 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
         cluster.send("PATCH", &format!("{SERVICES}/{name}"), &labels).await.unwrap();
     }
     let output = cluster.output();
-    let lines = output.lines().filter_map(parse);
+    let lines = output.lines().flat_map(find_lines);
     let of_quiet = lines.filter(|line| line.object().as_deref() == Some("default/quiet"));
     assert_eq!(of_quiet.count(), 2, "one line for the address and one for the writes: {output}");
     cluster.stop().await.unwrap();

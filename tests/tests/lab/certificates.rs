@@ -3,8 +3,8 @@
 use std::{path::Path, sync::Arc};
 
 use rustls::ServerConfig;
-use service_controllers::webhook;
-use service_tls::Authority;
+use service_controllers_allocation::webhook;
+use service_tls::CertificateAuthority;
 use tokio::{net::TcpListener, process::Command};
 use tokio_rustls::TlsAcceptor;
 
@@ -40,7 +40,10 @@ async fn generated_certificates_pass_strict_verification() {
     service_tests::require::programs(&["openssl"]);
     let data_dir = tempfile::tempdir().unwrap();
     run(data_dir.path(), WRITE_EARLIER_CA).await;
-    for authority in [Authority::generate().unwrap(), Authority::load_or_generate(data_dir.path()).unwrap()] {
+    for authority in [
+        CertificateAuthority::generate().unwrap(),
+        CertificateAuthority::load_or_generate(data_dir.path()).unwrap(),
+    ] {
         assert_verifies(authority.server_config(&[]).unwrap(), authority.pem()).await;
     }
     let generated = webhook::tls::generate(&["webhook".to_owned()], jiff::Timestamp::now()).unwrap();

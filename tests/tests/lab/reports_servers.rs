@@ -35,7 +35,7 @@ async fn p10_two_servers_agree_on_what_is_free() {
     let first = server::build(config()).await.unwrap();
     let api: Arc<Api> = first.api();
     let second = server::build_on(config(), api).await.unwrap();
-    assert_ne!(first.addr(), second.addr());
+    assert_ne!(first.address(), second.address());
     let (a, b) = (target(&first), target(&second));
     let shutdown = CancellationToken::new();
     let serving = [first, second].map(|bound| tokio::spawn(bound.run(shutdown.clone())));

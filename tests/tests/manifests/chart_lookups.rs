@@ -60,7 +60,6 @@ async fn the_chart_takes_its_settings_from_the_cluster() {
     requires_values_it_cannot_look_up(&shell);
     leaves_an_existing_installation_as_it_is(&shell);
     copies_the_config_map_to_another_namespace(&shell);
-    keeps_the_previous_webhook_until_the_new_webhook_is_ready(&shell);
     server.stop().await.unwrap();
 }
 
@@ -278,27 +277,4 @@ fn copies_the_config_map_to_another_namespace(shell: &Shell) {
     }
     // A hook's Job would never complete on this server, so the rollback can succeed only if it runs no hook.
     shell.run("helm rollback test 1 --namespace netplane").unwrap();
-}
-
-/// Simulates an upgrade from chart 0.3.0, which ran the webhook as a StatefulSet. The test adds such a StatefulSet to the release in the
-/// namespace `netplane`.
-fn keeps_the_previous_webhook_until_the_new_webhook_is_ready(shell: &Shell) {
-    const CREATE_STATEFUL_SET: &str = r#"kubectl -n netplane get deployment service-webhook -o json |
-        jq '{apiVersion, kind: "StatefulSet", metadata: (.metadata | {name, namespace, labels, annotations}),
-            spec: (.spec | {replicas, selector, template})}' | kubectl apply --server-side --field-manager=helm -f -"#;
-    const READY_STATUS_PATCH: &str = r#"service-webhook --subresource=status -p '{"status": {"replicas": 1, "readyReplicas": 1, "availableReplicas": 1}}'"#;
-    const UPGRADE: &str = "upgrade netplane --reuse-values
-        kubectl -n netplane get statefulsets -o jsonpath='generation {..metadata.generation}, replicas {..spec.replicas};'";
-    shell.run(CREATE_STATEFUL_SET).unwrap();
-    shell.assert_prints(UPGRADE, &["PREVIOUS WEBHOOK", "generation 1, replicas 2;"], &[]);
-    shell.run(&format!("kubectl -n netplane patch deployment {READY_STATUS_PATCH}")).unwrap();
-
-    // The failed revision must still contain the StatefulSet. Otherwise `helm uninstall` would not delete the StatefulSet, and Helm 3 could
-    // not roll back to a revision that contains it.
-    shell.assert_fails("upgrade netplane --reuse-values --set image.tag=absent --timeout=1s", "pre-upgrade");
-    shell.assert_prints("helm get manifest test --namespace netplane", &["kind: StatefulSet"], &[]);
-
-    shell.assert_prints(UPGRADE, &["delete statefulset", "replicas 0;"], &["PREVIOUS WEBHOOK"]);
-    shell.run("kubectl -n netplane delete statefulset service-webhook").unwrap();
-    shell.assert_prints(UPGRADE, &["replicas ;"], &["delete statefulset"]);
 }

@@ -42,8 +42,7 @@ fn the_arguments_of_the_daemon_set_parse() {
         KUSTOMIZATION.contains("--cluster-cidr="),
         "the proxy needs --cluster-cidr to recognise pod traffic"
     );
-    // The field `instead` groups the flags that make the command do something other than run the proxy.
-    assert!(!args.instead.cleanup && !args.instead.dry_run);
+    assert!(!args.one_off.cleanup && !args.one_off.dry_run);
     let variables = container().env.unwrap();
     let node = variables.iter().find(|entry| entry.name == "NODE_NAME").unwrap();
     let field = node.value_from.as_ref().unwrap().field_ref.as_ref().unwrap();

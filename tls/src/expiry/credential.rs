@@ -14,7 +14,6 @@ const SHORT_LIFETIME: SignedDuration = SignedDuration::from_hours(100 * 24);
 
 /// What a credential is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Usage {
     /// The certificate that authenticates this process to the API server.
     Client,
@@ -52,7 +51,6 @@ impl fmt::Display for Usage {
 
 /// How a credential is probably renewed, judging by its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Renewal {
     /// An administrator usually renews the credential, as with a certificate inside a kubeconfig.
     Manual,
@@ -64,7 +62,6 @@ pub enum Renewal {
 
 /// A certificate or token that expires. It holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Credential {
     /// What the credential is used for.
     pub usage: Usage,

@@ -6,10 +6,10 @@ use tokio::io::AsyncReadExt as _;
 use tokio_rustls::{TlsConnector, client};
 
 use super::*;
-use crate::Authority;
+use crate::CertificateAuthority;
 
 async fn connect(options: Options) -> client::TlsStream<TcpStream> {
-    let authority = Authority::generate().unwrap();
+    let authority = CertificateAuthority::generate().unwrap();
     let config = authority.server_config(&[]).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -217,7 +217,8 @@ fn create_in_a_full_range_is_an_internal_error() {
         let text = "failed to allocate a serviceIP for Service \"full\": range is full: 10.20.0.0/30 (ServiceCIDR \
                     kubernetes) has 2 of 2 addresses allocated; other ranges: fd00::/112 (ServiceCIDR kubernetes) has 0 of \
                     65535 addresses allocated; create a ServiceCIDR to add addresses";
-        assert_eq!(error, PlanError::Internal(text.to_owned()));
+        let cause = crate::FailureCause::Address(crate::Family::V4, crate::AddressError::Full);
+        assert_eq!(error, PlanError::Internal { message: text.to_owned(), cause });
         assert_eq!(cluster.allocated(), (2, 0));
     }
     cluster.create("ipv6-only", json!({"ipFamilies": ["IPv6"]})).unwrap();

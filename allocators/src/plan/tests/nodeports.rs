@@ -4,6 +4,10 @@ use service_api::crds::Role;
 
 use super::*;
 
+fn internal_error(message: String) -> PlanError {
+    PlanError::Internal { message, cause: crate::FailureCause::Port(crate::PortError::Full) }
+}
+
 fn node_port_spec(ports: Value) -> Value {
     json!({"type": "NodePort", "ports": ports})
 }
@@ -134,7 +138,7 @@ fn create_in_a_full_range_is_an_internal_error() {
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
     let range_full_error = |usage: &str| {
         let text = format!("failed to allocate a nodePort: range is full: {usage}");
-        Err(PlanError::Internal(text))
+        Err(internal_error(text))
     };
     let requests_the_rest =
         "0 of the 2 node ports 30000-30001 are allocated, and the Service requests the rest";
@@ -147,7 +151,7 @@ fn create_in_a_full_range_is_an_internal_error() {
     let two_ports = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
     assert_eq!(
         cluster.create("with-health-check", local_policy_spec(two_ports.clone(), 0)),
-        Err(PlanError::Internal(format!(
+        Err(internal_error(format!(
             "failed to allocate a HealthCheck NodePort 0: range is full: {requests_the_rest}"
         )))
     );
@@ -183,7 +187,7 @@ fn update_in_a_full_range_reuses_the_node_ports_that_it_releases() {
     assert_eq!(cluster.allocated().1, 2);
     assert_eq!(
         cluster.change("s", local_policy_spec(two_ports, 0)),
-        Err(PlanError::Internal(
+        Err(internal_error(
             "failed to allocate a nodePort: range is full: 2 of the 2 node ports 30000-30001 are allocated"
                 .to_owned()
         ))

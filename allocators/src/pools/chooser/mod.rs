@@ -29,12 +29,13 @@ use k8s_openapi::api::core::v1::{Service, ServicePort};
 use rand::Rng;
 
 use self::hints::NO_HINTS;
+use self::shortage::Failure;
 use self::wanted::Wanted;
 use super::ports::{Fit, ServicePorts};
 use super::{
     Key, Membership, PoolId, PoolRefusal, Pools, Seconds, Selection, Share, Value, is_system_service,
 };
-use crate::error::AddressError;
+use crate::error::{AddressError, ChoiceError};
 use crate::ip::AddressLedger;
 use crate::plan::Source;
 use crate::port::{PortError, PortLedger};
@@ -60,8 +61,6 @@ pub struct Chooser<'a, R> {
     rng: &'a mut R,
     /// Why a value could not be chosen, or had to come from outside the Service's pool.
     shortage: Option<Shortage>,
-    /// The message of the last choice that failed.
-    failure: Option<String>,
 }
 
 impl<'a, R: Rng> Chooser<'a, R> {
@@ -73,31 +72,17 @@ impl<'a, R: Rng> Chooser<'a, R> {
         now: Seconds,
         rng: &'a mut R,
     ) -> Self {
-        let selection = pools.selection(service.metadata.labels.as_ref(), namespace);
-        let chooser = Self::with_selection(pools, spec::key(service), selection, now, rng);
-        Self { ports: ServicePorts::of(service), ..chooser }
-    }
-
-    /// Creates a chooser from only the key and the pools of a Service. It knows nothing about the Service's ports.
-    pub(super) fn with_selection(
-        pools: &'a Pools,
-        service: ServiceKey,
-        selection: Selection,
-        now: Seconds,
-        rng: &'a mut R,
-    ) -> Self {
         Self {
             pools,
-            service,
-            selection,
-            ports: ServicePorts::default(),
+            service: spec::key(service),
+            selection: pools.selection(service.metadata.labels.as_ref(), namespace),
+            ports: ServicePorts::of(service),
             share: Share::WHOLE,
             hints: &NO_HINTS,
             checks_requests: true,
             now,
             rng,
             shortage: None,
-            failure: None,
         }
     }
 
@@ -135,8 +120,8 @@ impl<'a, R: Rng> Chooser<'a, R> {
         self.shortage.as_ref()
     }
 
-    /// Chooses one value. Returns `None` if the ranges are full, and an error if the rule of a pool rejects the Service.
-    fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
+    /// Chooses one value. Returns `None` if the ranges are full, and an error if the remaining values are withheld from the Service.
+    fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, Failure> {
         let skip_lists = self.hints.skip_lists(wanted);
         if self.hints.disposable {
             return Ok(self.choose_disposable(wanted, &skip_lists[0]));
@@ -158,7 +143,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         if chosen.is_none()
             && let Some(shortage) = self.range_shortage(wanted)
         {
-            self.record_failure(shortage);
+            return Err(self.record_failure(None, shortage));
         }
         Ok(chosen)
     }
@@ -198,14 +183,14 @@ impl<'a, R: Rng> Chooser<'a, R> {
         wanted: Wanted<'_>,
         pool: PoolId,
         shortage: Shortage,
-    ) -> Result<Value, PoolRefusal> {
+    ) -> Result<Value, Failure> {
         if let Some(value) = self.leaked_value(wanted, |value_pool| value_pool == Some(pool)) {
             self.record_shortage(shortage);
             return Ok(value);
         }
         let message = format!("{}; the pool forbids fallback, so {FULL_POOL_REMEDY}", shortage.message);
-        self.record_failure(Shortage { message, ..shortage });
-        Err(PoolRefusal::Full { pool: self.pools.name(pool).to_owned() })
+        let refusal = PoolRefusal::Full { pool: self.pools.name(pool).to_owned() };
+        Err(self.record_failure(Some(refusal), Shortage { message, ..shortage }))
     }
 
     /// Chooses among the values that are cooling down for the Service, in no pool, or in another pool that is not exclusive.
@@ -251,30 +236,36 @@ impl<'a, R: Rng> Chooser<'a, R> {
 }
 
 impl<R: Rng> Source for Chooser<'_, R> {
-    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
+    fn choose_address(
+        &mut self,
+        ledger: &AddressLedger,
+        family: Family,
+    ) -> Result<IpAddr, ChoiceError<AddressError>> {
         if self.is_unrestricted() {
-            return ledger.choose(family, self.rng);
+            return Ok(ledger.choose(family, self.rng)?);
         }
-        match self.choose(Wanted::Address(ledger, family))? {
+        match self
+            .choose(Wanted::Address(ledger, family))
+            .map_err(|failure| failure.into_error(AddressError::Full))?
+        {
             Some(Value::Address(address)) => Ok(address),
-            _ => Err(AddressError::Full),
+            _ => Err(AddressError::Full.into()),
         }
     }
 
-    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
-        self.choose_port_for(None, ledger, except)
-    }
-
-    fn choose_port_for(
+    fn choose_port(
         &mut self,
         target: Option<&ServicePort>,
         ledger: &PortLedger,
         except: &[u16],
-    ) -> Result<u16, PortError> {
+    ) -> Result<u16, ChoiceError<PortError>> {
         if self.is_unrestricted() {
-            return ledger.choose(except, self.rng);
+            return Ok(ledger.choose(except, self.rng)?);
         }
-        match self.choose(Wanted::Port { ledger, target, except })? {
+        match self
+            .choose(Wanted::Port { ledger, target, except })
+            .map_err(|failure| failure.into_error(PortError::Full))?
+        {
             Some(Value::Port(port)) => {
                 // Recording a choice scans all ports of the Service. It is skipped for a Service without reservations, because only the
                 // choice of a reserved value depends on earlier choices.
@@ -283,7 +274,7 @@ impl<R: Rng> Source for Chooser<'_, R> {
                 }
                 Ok(port)
             }
-            _ => Err(PortError::Full),
+            _ => Err(PortError::Full.into()),
         }
     }
 
@@ -295,10 +286,6 @@ impl<R: Rng> Source for Chooser<'_, R> {
 
     fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
         self.pools.own_tie(&self.service, Some(port), self.now)
-    }
-
-    fn failure(&self) -> Option<String> {
-        self.failure.clone()
     }
 
     fn checks_requests(&self) -> bool {

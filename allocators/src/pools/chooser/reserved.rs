@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::ServicePort;
 use rand::Rng;
 
 use super::wanted::Reuse;
-use super::{Chooser, Shortage, Wanted};
+use super::{Chooser, Failure, Shortage, Wanted};
 use crate::pools::ports::Fit;
 use crate::pools::{Kind, PoolId, PoolRefusal, Value, is_system_service};
 
@@ -26,7 +26,7 @@ struct Candidate {
 impl<R: Rng> Chooser<'_, R> {
     /// The reserved value that suits `wanted` best. If that value is allocated to another object, the Service is rejected instead of
     /// getting another value.
-    pub(super) fn reserved_value(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
+    pub(super) fn reserved_value(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, Failure> {
         if !self.pools.has_reservations(&self.service) {
             return Ok(None);
         }
@@ -140,7 +140,7 @@ impl<R: Rng> Chooser<'_, R> {
     }
 
     /// Rejects the Service because its reserved value is allocated to another object.
-    fn reject(&mut self, candidate: &Candidate) -> PoolRefusal {
+    fn reject(&mut self, candidate: &Candidate) -> Failure {
         let (value, pool) = (candidate.value, self.pools.name(candidate.pool).to_owned());
         let refusal = PoolRefusal::Reserved { value, owner: self.service.clone(), pool: pool.clone() };
         let resource = if value.kind() == Kind::Port { "nodeport" } else { "ipaddress" };
@@ -148,7 +148,6 @@ impl<R: Rng> Chooser<'_, R> {
             format!("release {value} (see `kubectl get {resource} {value}`) or remove the reservation")
         });
         let message = format!("{refusal}, but is still allocated; {advice}");
-        self.record_failure(Shortage { message, pending: false, pools: vec![pool] });
-        refusal
+        self.record_failure(Some(refusal), Shortage { message, pending: false, pools: vec![pool] })
     }
 }

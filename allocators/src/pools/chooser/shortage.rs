@@ -6,8 +6,9 @@ use rand::Rng;
 
 use super::wanted::Reuse;
 use super::{Chooser, Wanted};
+use crate::error::ChoiceError;
 use crate::pools::tied::{RESERVED_PORTS, describe_mismatch};
-use crate::pools::{Key, MAX_NAMED_POOLS, PoolId, Value, keys_of_kind};
+use crate::pools::{Key, MAX_NAMED_POOLS, PoolId, PoolRefusal, Value, keys_of_kind};
 
 /// Why a Service did not get a value from its reservation, its pool or the ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +20,19 @@ pub struct Shortage {
     pub pending: bool,
     /// The names of the pools that had no available value, starting with the pool that was tried last.
     pub pools: Vec<String>,
+}
+
+/// Why the chooser has no value for a Service, although not all values are allocated.
+pub(super) struct Failure {
+    /// The rule that rejects the Service. Without one, the ranges count as full.
+    refusal: Option<PoolRefusal>,
+    message: String,
+}
+
+impl Failure {
+    pub(super) fn into_error<E: From<PoolRefusal>>(self, full: E) -> ChoiceError<E> {
+        ChoiceError { cause: self.refusal.map_or(full, E::from), details: Some(self.message) }
+    }
 }
 
 /// How many unallocated values of a pool cannot be chosen, for each cause. A value counts only for the first cause that applies.
@@ -45,9 +59,10 @@ impl<R: Rng> Chooser<'_, R> {
     }
 
     /// Records a shortage that leaves the Service without a value.
-    pub(super) fn record_failure(&mut self, shortage: Shortage) {
-        self.failure = Some(shortage.message.clone());
+    pub(super) fn record_failure(&mut self, refusal: Option<PoolRefusal>, shortage: Shortage) -> Failure {
+        let message = shortage.message.clone();
         self.record_shortage(shortage);
+        Failure { refusal, message }
     }
 
     /// Explains why a pool has no value for this Service. The message counts the unavailable values for each cause.

@@ -51,7 +51,7 @@ struct Cluster {
     now: Seconds,
     share: Share,
     rng: StdRng,
-    /// Whether pools select the Services.
+    /// Whether the Services keep the label that the pools select.
     is_member: bool,
 }
 
@@ -68,15 +68,11 @@ impl Cluster {
     }
 
     fn plan(&mut self, service: &mut Service) -> Result<Plan, PlanError> {
-        let pool = if self.is_member { self.pools.find(service, &BTreeMap::new()) } else { None };
-        let mut source = SinglePoolChooser {
-            pools: &self.pools,
-            pool,
-            service: crate::spec::key(service),
-            share: self.share,
-            now: self.now,
-            rng: &mut self.rng,
-        };
+        if !self.is_member {
+            service.metadata.labels = None;
+        }
+        let mut source =
+            Chooser::new(&self.pools, service, &BTreeMap::new(), self.now, &mut self.rng).within(self.share);
         self.ledger.plan_create_from(service, &mut source, PlanOptions::default())
     }
 

@@ -44,7 +44,8 @@ fn create_is_rejected_outside_a_pool_that_forbids_fallback() {
         cluster.create(&format!("s{i}"), json!({})).unwrap();
     }
     let error = cluster.create("extra", json!({})).unwrap_err();
-    assert!(error.contains("ServicePool gold has no free values and forbids fallback"), "{error}");
+    assert!(error.contains("ServicePool gold has no free node ports (10 in total: 10 used"), "{error}");
+    assert!(error.ends_with("the pool forbids fallback, so add a range to it or allow fallback"), "{error}");
     let error = cluster
         .create("requester", json!({"clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"]}))
         .unwrap_err();
@@ -216,12 +217,14 @@ fn update_in_a_full_range_does_not_reuse_a_node_port_that_is_now_in_an_exclusive
 }
 
 #[test]
-fn find_returns_the_selecting_pool_with_the_highest_priority() {
+fn membership_returns_the_selecting_pool_with_the_highest_priority() {
     let general = pool("a-general", json!({"addresses": ["10.96.0.64/28"]}));
     let pools = Pools::new(&[general.clone(), gold_pool(json!({"priority": 1}))]);
     let names: Vec<&str> = pools.names().map(|(_, name)| name).collect();
     assert_eq!(names, ["gold", "a-general"]);
-    let found = |service: &Service| pools.find(service, &BTreeMap::new()).map(|id| names[id.0]);
+    let found = |service: &Service| {
+        pools.membership_of(service, &BTreeMap::new()).pool(Kind::V4).map(|id| names[id.0])
+    };
     let mut service = service("a", json!({}));
     assert_eq!(found(&service), Some("gold"));
     service.metadata.labels = None;
@@ -231,8 +234,10 @@ fn find_returns_the_selecting_pool_with_the_highest_priority() {
         json!({"addresses": ["10.96.0.64/28"], "namespaceSelector": {"matchLabels": {"team": "x"}}}),
     );
     let pools = Pools::new(&[team_pool]);
-    assert_eq!(pools.find(&service, &BTreeMap::new()), None);
-    assert!(pools.find(&service, &[("team".to_owned(), "x".to_owned())].into()).is_some());
+    assert_eq!(pools.membership_of(&service, &BTreeMap::new()).pool(Kind::V4), None);
+    assert!(
+        pools.membership_of(&service, &[("team".to_owned(), "x".to_owned())].into()).pool(Kind::V4).is_some()
+    );
 }
 
 #[test]
@@ -269,7 +274,6 @@ fn new_reports_each_fault_of_a_pool() {
     let outside: Vec<String> = pools.outside(&ledger()).into_iter().map(|f| f.text).collect();
     let ignored =
         "the reservation of 2 for Service a/b is ignored: the value is excluded or outside the usable ranges";
-    assert_texts(&pools.unusable_reservations(&ServiceKey::new("a", "b"), &ledger()), &[ignored]);
     assert_texts(
         &outside,
         &["10.97.0.0/24 is in no ServiceCIDR", "1-10 is in no usable node port range", ignored],

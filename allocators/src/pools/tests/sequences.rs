@@ -120,7 +120,9 @@ proptest! {
 
     #[test]
     fn non_members_can_fill_the_whole_range_and_get_its_lowest_addresses_last(seed in any::<u64>()) {
-        let mut cluster = Cluster::new(&[pool("x", json!({"addresses": ["10.96.0.8/29", "10.96.0.128/27"]}))]);
+        let mut cluster = Cluster::new(&[pool("x", json!({
+            "addresses": ["10.96.0.8/29", "10.96.0.128/27"], "serviceSelector": {"matchLabels": {"tier": "gold"}},
+        }))]);
         (cluster.rng, cluster.is_member) = (StdRng::seed_from_u64(seed), false);
         let mut allocated = Vec::new();
         for i in 0..254 {

@@ -352,17 +352,8 @@ impl Election {
 
     /// Records that a host is checking whether it may use an address, by an ARP probe or duplicate address detection.
     pub(crate) fn record_conflict_check(&mut self, link: LinkId, address: IpAddr, mac: Mac, now: Millis) {
-        let host = self.peers.host(mac);
-        // The probes of announcers before release 0.4 look like such a check. Such an announcer is recognised by its heartbeats, which
-        // never report that it can forward packets.
-        let may_be_old_announcer = host.node.is_some_and(|node| {
-            self.peers.processes_on(node, Stage::Running).next().is_some()
-                && self.peers.contact(node, link).is_some_and(|contact| !contact.forwards_at(address, now))
-        });
-        if !may_be_old_announcer
-            && let Some(state) = self.addresses.get_mut(&address).filter(|state| state.uses_link(link))
-        {
-            state.record_conflict_check(host, now);
+        if let Some(state) = self.addresses.get_mut(&address).filter(|state| state.uses_link(link)) {
+            state.record_conflict_check(self.peers.host(mac), now);
             self.schedule_round();
         }
     }
@@ -528,7 +519,7 @@ impl Election {
                 Stage::Running if !self.membership.has_joined => Stage::Starting,
                 stage => stage,
             },
-            health: Some(self.health()),
+            health: self.health(),
             // Until its caches are synced, this process knows no addresses, so it cannot send forwarded packets back to a holder.
             can_forward: if self.stage == Stage::Starting { Families::default() } else { self.can_forward },
             arrivals: self.arrivals,

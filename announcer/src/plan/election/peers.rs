@@ -32,7 +32,7 @@ struct Presence {
 #[derive(Debug)]
 struct Peer {
     stage: Stage,
-    health: Option<Health>,
+    health: Health,
     since: Millis,
     links: BTreeMap<LinkId, Presence>,
     has_yielded: bool,
@@ -66,7 +66,7 @@ impl Contact {
 pub(super) struct PeerClaim {
     pub(super) holder: Holder,
     pub(super) intent: Intent,
-    pub(super) rank: Option<Rank>,
+    pub(super) rank: Rank,
     pub(super) is_leaving: bool,
     /// Whether the peer is heard on a link on which this process would answer.
     pub(super) is_on_link: bool,
@@ -77,12 +77,12 @@ pub(super) struct PeerClaim {
 impl PeerClaim {
     /// Whether the peer receives frames and intends to keep the address.
     pub(super) fn seems_to_serve(self) -> bool {
-        self.intent != Intent::Release && self.rank.is_none_or(|rank| rank.receives_frames)
+        self.intent != Intent::Release && self.rank.receives_frames
     }
 
     /// Whether the peer's connection to the address's subnet is less direct than `attachment`.
     pub(super) fn is_less_attached_than(self, attachment: Attachment) -> bool {
-        self.rank.is_some_and(|rank| rank.attachment < attachment)
+        self.rank.attachment < attachment
     }
 }
 
@@ -273,7 +273,7 @@ impl Peers {
 
     /// The health that a process has reported.
     pub(super) fn health(&self, process: ProcessId) -> Option<Health> {
-        self.alive.get(&process)?.health
+        self.alive.get(&process).map(|peer| peer.health)
     }
 
     /// The processes of a node that are in this stage.

@@ -109,11 +109,10 @@ impl Round<'_> {
         }
     }
 
-    /// The best health among the running peers on `node`, other than `holder`. A peer that reports no health counts as being as healthy as
-    /// this process.
+    /// The best health among the running peers on `node`, other than `holder`.
     pub(super) fn best_peer_health_on(&self, node: NodeId, holder: Option<ProcessId>) -> Option<Health> {
         let others = self.peers.processes_on(node, Stage::Running).filter(|process| Some(*process) != holder);
-        others.map(|process| self.peers.health(process).unwrap_or(self.health)).max()
+        others.filter_map(|process| self.peers.health(process)).max()
     }
 
     /// Whether this process could forward an address's connections to another node.

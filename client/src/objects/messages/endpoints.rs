@@ -4,7 +4,7 @@ use prost::Message;
 
 use super::{ObjectMeta, convert};
 use crate::{
-    objects::{AddressWire, EndpointWire, EndpointsWire, KindWire, PortWire, RefWire, SliceWire, SubsetWire},
+    objects::{AddressWire, EndpointWire, EndpointsWire, PortWire, RefWire, SliceWire, SubsetWire},
     protobuf::non_zero,
 };
 
@@ -23,7 +23,7 @@ pub struct EndpointSlice {
 impl From<EndpointSlice> for SliceWire {
     fn from(EndpointSlice { metadata, mut endpoints, ports, address_type }: EndpointSlice) -> Self {
         endpoints.iter_mut().filter_map(|endpoint| endpoint.target_ref.as_mut()).for_each(omit_empty);
-        Self { kind: KindWire::default(), metadata: metadata.into(), address_type, endpoints, ports }
+        Self { metadata: metadata.into(), address_type, endpoints, ports }
     }
 }
 
@@ -45,7 +45,7 @@ pub struct Endpoints {
 
 impl From<Endpoints> for EndpointsWire {
     fn from(Endpoints { metadata, subsets }: Endpoints) -> Self {
-        Self { kind: KindWire::default(), metadata: metadata.into(), subsets: convert(subsets) }
+        Self { metadata: metadata.into(), subsets: convert(subsets) }
     }
 }
 

@@ -5,10 +5,10 @@ use serde::Deserialize;
 
 use super::containers::{Container, ContainerStatus, is_single_word};
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
-use crate::objects::kubelet::{DaemonEndpoints, NodeAddress, kubelet_address};
+use crate::objects::kubelet::{DaemonEndpoints, NodeAddress};
 use crate::objects::{
     AllocatableWire, ConditionWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire, PodMetaWire, PodSpecWire,
-    PodStatusWire, PodWire, WatchedNode, list,
+    PodStatusWire, PodWire, list,
 };
 use crate::protobuf::DecodeError;
 
@@ -101,12 +101,11 @@ struct PodStatus {
     init_container_statuses: Vec<ContainerStatus>,
 }
 
-/// Additional fields of a pod. New fields go here, because [`PodWire`] and its cached form are released types that cannot gain fields.
+/// The facts that explain the status of an unusual pod.
 ///
 /// A pod's details are cached only if they differ from `PodDetails::default()`. A new field should therefore have its default value for
 /// most pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the pod")]
 pub struct PodDetails {
     /// Whether the phase is Failed.
@@ -327,20 +326,18 @@ struct Quantity {
     text: String,
 }
 
-impl From<Node> for WatchedNode {
-    fn from(node: Node) -> Self {
-        let kubelet = kubelet_address(&node.status.addresses, node.status.daemon_endpoints.as_ref());
-        Self { node: node.into(), kubelet }
-    }
-}
-
 impl From<Node> for NodeWire {
     fn from(Node { metadata, status }: Node) -> Self {
         let cpu = status.allocatable.into_iter().find(|resource| resource.name == "cpu");
         let allocatable = AllocatableWire { cpu: cpu.map(|cpu| cpu.quantity.text) };
         Self {
             metadata: metadata.into(),
-            status: NodeStatusWire { allocatable, conditions: convert(status.conditions) },
+            status: NodeStatusWire {
+                allocatable,
+                conditions: convert(status.conditions),
+                addresses: status.addresses,
+                daemon_endpoints: status.daemon_endpoints,
+            },
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     objects::{
         IntOrText, IpAddressSpecWire, IpAddressWire, ParentWire, ServicePortWire, ServiceSpecWire,
-        ServiceWire, TrafficPolicies, WatchedService,
+        ServiceWire,
     },
     protobuf::non_zero,
 };
@@ -125,19 +125,10 @@ impl From<Service> for ServiceWire {
             ports: convert(spec.ports),
             publish_not_ready_addresses: spec.publish_not_ready_addresses,
             traffic_distribution: spec.traffic_distribution,
+            internal_traffic_policy: spec.internal_traffic_policy,
+            external_traffic_policy: non_zero(spec.external_traffic_policy),
         };
         Self { metadata: metadata.into(), spec }
-    }
-}
-
-impl From<Service> for WatchedService {
-    fn from(service: Service) -> Self {
-        let spec = &service.spec;
-        let policies = TrafficPolicies::new(
-            spec.internal_traffic_policy.as_deref(),
-            Some(&spec.external_traffic_policy),
-        );
-        Self { service: service.into(), policies }
     }
 }
 

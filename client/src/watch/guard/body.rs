@@ -102,7 +102,7 @@ impl Reader {
             () = sleep_until(self.opened + HEALTHY_AFTER), if !self.is_healthy => {
                 self.is_healthy = true;
                 // Reports the watch as healthy.
-                self.guard.works();
+                self.guard.mark_healthy();
             }
             // `WATCH` is the longest timeout that a watch requests.
             () = sleep_until(self.opened + WATCH + TIMEOUT_GRACE) => return Err("the watch outlived its timeout".into()),

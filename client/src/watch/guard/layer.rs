@@ -17,7 +17,6 @@ use super::{Guard, WATCH, json};
 use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
 use crate::protobuf::{ContentType, accept_both};
-use crate::status::METADATA;
 use crate::watch::{bypass, request};
 
 /// client-go's page size. It is used for protobuf lists. JSON lists use smaller pages, to limit their memory use.
@@ -107,7 +106,7 @@ impl Guard {
         let result = request::page(incoming.client, &uri, &self.accept(incoming.accept)).await;
         // If an unpaged request was throttled, the next attempt is unpaged too. After any other failure, the next attempt uses pages again,
         // because the whole list may be too large for one response.
-        let is_throttled = matches!(result, Err(WatchError::Refused(RequestError::Busy { .. })));
+        let is_throttled = matches!(result, Err(WatchError::Request(RequestError::Busy { .. })));
         if is_unpaged && !is_throttled {
             self.state.lock().expired_tokens = 0;
         }
@@ -124,12 +123,12 @@ impl Guard {
         let mut backoff = Backoff::default();
         loop {
             match request::page(incoming.client, &uri, &accept).await {
-                Err(WatchError::Refused(busy @ RequestError::Busy { .. })) => {
+                Err(WatchError::Request(busy @ RequestError::Busy { .. })) => {
                     let wait = backoff.after(&busy);
-                    self.observer.failed(self.kind, &busy.into(), wait);
+                    self.observer.on_failure(self.kind, &busy.into(), wait);
                     sleep(wait).await;
                 }
-                Err(expired @ WatchError::Refused(RequestError::Rejected { code: 410, .. })) => {
+                Err(expired @ WatchError::Request(RequestError::Rejected { code: 410, .. })) => {
                     self.state.lock().expired_tokens += 1;
                     return Err(expired);
                 }
@@ -152,8 +151,7 @@ impl Guard {
         if was_interrupted && !is_retry {
             self.check_restore(incoming, version).await?;
         }
-        let metadata_only = self.metadata_only.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
-        let accept = self.accept(if metadata_only { METADATA } else { incoming.accept });
+        let accept = self.accept(incoming.accept);
         // As in client-go, each watch has a random timeout, so that processes that connected together do not reconnect together.
         let seconds = rand::random_range(WATCH.as_secs() / 2..=WATCH.as_secs());
         let timeout = |seconds| format!("timeoutSeconds={seconds}");
@@ -164,7 +162,7 @@ impl Guard {
             state.failed_to_open = true;
             state.lists_may_work = matches!(
                 error,
-                WatchError::Refused(RequestError::Rejected { code: 403, .. } | RequestError::Unknown(_))
+                WatchError::Request(RequestError::Rejected { code: 403, .. } | RequestError::Unknown(_))
             );
         })?;
         // On a retry, the check for a restore from backup runs only after the watch has opened. Checking before each failing attempt would

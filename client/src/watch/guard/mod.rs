@@ -22,7 +22,7 @@ mod json;
 mod layer;
 pub(crate) mod state;
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -33,35 +33,29 @@ use crate::api::WatchError;
 use crate::objects::ObjectKind;
 
 /// The longest timeout of a watch request. When the server closes a watch, the next watch resumes where the closed watch ended.
-pub const WATCH: Duration = Duration::from_secs(290);
+pub(crate) const WATCH: Duration = Duration::from_secs(290);
 
 /// Receives the health of a watch.
 pub trait Observer: Send + Sync {
     /// The server responded.
-    fn answered(&self, kind: ObjectKind);
+    fn on_response(&self, _kind: ObjectKind) {}
     /// A list begins.
-    fn listed(&self, kind: ObjectKind);
+    fn on_list(&self, _kind: ObjectKind) {}
     /// The watch is healthy.
-    fn works(&self, kind: ObjectKind);
-    /// The list or watch failed, and is retried after `again`.
-    fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration);
+    fn on_healthy(&self, _kind: ObjectKind) {}
+    /// The list or watch failed, and is retried after a delay.
+    fn on_failure(&self, _kind: ObjectKind, _error: &WatchError, _retry_in: Duration) {}
     /// An object could not be decoded.
-    fn undecodable(&self, _kind: ObjectKind) {}
+    fn on_undecodable(&self, _kind: ObjectKind) {}
 }
 
 /// Ignores everything.
-impl Observer for () {
-    fn answered(&self, _: ObjectKind) {}
-    fn listed(&self, _: ObjectKind) {}
-    fn works(&self, _: ObjectKind) {}
-    fn failed(&self, _: ObjectKind, _: &WatchError, _: Duration) {}
-}
+impl Observer for () {}
 
 /// The state of one kind's watch, and its observer.
 pub struct Guard {
     kind: ObjectKind,
     observer: Arc<dyn Observer>,
-    metadata_only: Option<Arc<AtomicBool>>,
     /// Never held while the observer or the consumer is called.
     pub(crate) state: Mutex<State>,
     /// Wakes the body of the open watch, so that it notices a change of phase.
@@ -77,11 +71,11 @@ impl std::fmt::Debug for Guard {
 }
 
 impl Guard {
-    /// A guard for one watch. Watches that open while `partial` is true return only metadata; lists always return whole objects.
+    /// A guard for one watch.
     #[must_use]
-    pub fn new(kind: ObjectKind, observer: Arc<dyn Observer>, partial: Option<Arc<AtomicBool>>) -> Arc<Self> {
+    pub fn new(kind: ObjectKind, observer: Arc<dyn Observer>) -> Arc<Self> {
         let (state, phase_changed, list_requested) = Default::default();
-        Arc::new(Self { kind, observer, metadata_only: partial, state, phase_changed, list_requested })
+        Arc::new(Self { kind, observer, state, phase_changed, list_requested })
     }
 
     /// The kind that is watched.
@@ -92,7 +86,7 @@ impl Guard {
 
     /// The observer of the watch.
     #[must_use]
-    pub fn observer(&self) -> &dyn Observer {
+    pub(crate) fn observer(&self) -> &dyn Observer {
         &*self.observer
     }
 
@@ -120,21 +114,21 @@ impl Guard {
 
     /// Records that the consumer has processed an event. If `version` is older than the last version, the server was restored from a
     /// backup, and the kind is listed again.
-    pub fn saw(&self, version: &str) {
+    pub(crate) fn saw(&self, version: &str) {
         let mut state = self.state.lock();
         if !state.advance(version) {
-            let error = WatchError::Back { from: state.version.clone(), to: version.to_owned() };
+            let error = WatchError::Restored { from: state.version.clone(), to: version.to_owned() };
             state.phase = Phase::Invalid(error);
         }
     }
 
     /// Closes the open watch after an unreadable event. The next watch resumes before that event.
-    pub fn cut(&self) {
+    pub(crate) fn cut(&self) {
         self.leave_watch(Phase::Interrupted);
     }
 
     /// Closes the open watch, although it has not failed. The next watch resumes at the last version.
-    pub fn reopen(&self) {
+    pub(crate) fn reopen(&self) {
         self.leave_watch(Phase::Idle);
     }
 
@@ -153,28 +147,28 @@ impl Guard {
 
     /// Whether the current list is the first after a restore. Returns true only once for each restore.
     #[must_use]
-    pub fn take_restored(&self) -> bool {
+    pub(crate) fn take_restored(&self) -> bool {
         std::mem::take(&mut self.state.lock().restored)
     }
 
     /// Returns two flags that cover the time since the last call: whether the server has responded, and whether a watch has been healthy.
     #[must_use]
-    pub fn take_progress(&self) -> (bool, bool) {
+    pub(crate) fn take_progress(&self) -> (bool, bool) {
         let mut state = self.state.lock();
         (std::mem::take(&mut state.responded), std::mem::take(&mut state.healthy))
     }
 
     /// Records that the watch is healthy, because it has stayed open for a second or has received an event.
-    pub fn works(&self) {
+    pub(crate) fn mark_healthy(&self) {
         let was_healthy = std::mem::replace(&mut self.state.lock().healthy, true);
         if !was_healthy {
-            self.observer.works(self.kind);
+            self.observer.on_healthy(self.kind);
         }
     }
 
     fn responded(&self) {
         self.state.lock().responded = true;
-        self.observer.answered(self.kind);
+        self.observer.on_response(self.kind);
     }
 
     /// Wraps each JSON object in a string from now on, so that an undecodable object does not affect other objects (see `json`). Returns

@@ -93,7 +93,7 @@ impl State {
                 let closed_immediately = lasted <= HEALTHY_AFTER && from == version;
                 self.phase = if lasted + HEALTHY_AFTER < *timeout { Phase::Interrupted } else { Phase::Idle };
                 if closed_immediately {
-                    return Err(WatchError::Broken("the watch closed immediately".to_owned()));
+                    return Err(WatchError::ConnectionClosed("the watch closed immediately".to_owned()));
                 }
                 Ok(())
             }
@@ -116,7 +116,7 @@ impl State {
         if !is_before(server_version, our_version) {
             return Ok(());
         }
-        let error = WatchError::Back { from: our_version.to_owned(), to: server_version.to_owned() };
+        let error = WatchError::Restored { from: our_version.to_owned(), to: server_version.to_owned() };
         self.phase = Phase::Invalid(error.clone());
         Err(error)
     }

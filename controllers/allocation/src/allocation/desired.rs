@@ -60,8 +60,8 @@ impl DesiredRecord {
             parent_uid: Some(self.parent_uid.clone()),
             managed: true,
             created: now,
-            going: false,   // Not being deleted.
-            guarded: false, // No finalizer.
+            is_being_deleted: false,
+            has_finalizer: false,
             port: self.port.clone(),
         }
     }

@@ -23,6 +23,6 @@ mod writes;
 pub(crate) use audit::policy::RESERVATION_UNUSED;
 pub use audit::reconcile::Repair;
 pub use gauges::Gauges;
-pub(crate) use ranges::plan::{WantedCondition, with_condition};
+pub(crate) use ranges::plan::{DesiredCondition, with_condition};
 pub(crate) use ranges::pools::{recorded_usage_level, reservations_condition, usage_level_of_reason};
-pub use run::{LedgerControllers, Settings, start};
+pub use run::{LedgerControllers, Settings};

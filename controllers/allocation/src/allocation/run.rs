@@ -5,16 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use kube::Client;
 use parking_lot::Mutex;
 use service_allocators::{NodePortRange, PortSharing};
-use service_client::leadership::Leadership;
-use service_controllers_runtime::client::KubeApi;
 use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::readiness::Readiness;
-use service_controllers_runtime::report::log::FailureLog;
-use service_controllers_runtime::report::metrics::Metrics;
-use service_controllers_runtime::report::reconcile::Listeners;
 use service_controllers_runtime::startup::Runtime;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
@@ -26,13 +19,13 @@ use super::ranges::reconcile::RangeController;
 use super::service::controller::AllocationController;
 use super::work::Queues;
 use super::writes::Server;
-use crate::ledger::{Ledger, LedgerCache, Mode, WatchOptions, watch_cluster};
+use crate::ledger::{Ledger, LedgerCache, Mode, watch_cluster};
 
 /// How many keys each controller reconciles at a time.
 const CONCURRENCY: usize = 32;
 
-/// How the controllers of the ledger run.
-#[derive(Debug, Clone)]
+/// How the controllers of the ledger run. They take their client, election, metrics and listeners from their [`Runtime`].
+#[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// The enabled controllers.
     pub controllers: BTreeSet<Controller>,
@@ -40,16 +33,6 @@ pub struct Settings {
     pub node_ports: NodePortRange,
     /// Whether Services may share a node port for different protocols.
     pub sharing: PortSharing,
-    /// Whether this process may write.
-    pub leadership: Leadership,
-    /// `--kube-api-qps`
-    pub kube_api_qps: f64,
-    /// `--kube-api-burst`
-    pub kube_api_burst: u32,
-    /// The metrics of the process.
-    pub metrics: Metrics,
-    /// The readiness of the process, which is not ready until the ledger's first lists are complete.
-    pub readiness: Readiness,
     /// What the audit controllers do about the inconsistencies that they find.
     pub repair: Repair,
     /// Whether an IPAddress gets a finalizer while a Service uses its address. Deleting the IPAddress then cannot free the address for
@@ -57,30 +40,6 @@ pub struct Settings {
     pub protect: bool,
     /// The metrics of the ledger's usage.
     pub gauges: Gauges,
-    /// The listeners that are notified of each reconcile. The reconcile is also logged.
-    pub told: Listeners,
-    /// The failure log, which all controllers of the process share.
-    pub failures: Arc<FailureLog>,
-}
-
-/// Runs the controllers of the ledger on a runtime of their own, until `shutdown`.
-pub async fn start(client: Client, settings: Settings, shutdown: CancellationToken) {
-    let Settings { metrics, told: listeners, failures, readiness, .. } = &settings;
-    let leadership = settings.leadership.clone();
-    let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership.clone());
-    let runtime = Runtime::new(api, metrics, listeners, failures, readiness, &shutdown);
-    let mut controllers = LedgerControllers::watch(runtime, settings, &shutdown);
-    let result = tokio::select! {
-        biased;
-        () = shutdown.cancelled() => Ok(()),
-        panic = controllers.panicked() => Err(panic),
-        () = leadership.gained() => controllers.run(&shutdown).await,
-    };
-    if let Err(error) = result
-        && let Ok(panic) = error.try_into_panic()
-    {
-        std::panic::resume_unwind(panic);
-    }
 }
 
 /// The ledger, its watches, and the controllers that use it. The controllers run only while this replica is the leader.
@@ -111,20 +70,14 @@ impl LedgerControllers {
         if settings.controllers.contains(&Controller::Allocation) {
             ledger.with(|cache| cache.set_mode(Mode::Allocate));
         }
-        let metrics = settings.metrics.watches().clone();
-        let failures = Arc::clone(&settings.failures);
-        let (lists, watch) = watch_cluster(
-            runtime.api().client(),
-            &ledger,
-            WatchOptions { pools: true },
-            metrics,
-            failures,
-            shutdown.clone(),
-        );
+        let metrics = runtime.metrics().watches().clone();
+        let failures = Arc::clone(runtime.failures());
+        let (synced, watch) =
+            watch_cluster(runtime.api().client(), &ledger, metrics, failures, shutdown.clone());
         runtime.spawn(watch);
-        let unready = settings.readiness.wait_for("ledger");
-        runtime.spawn(lists.complete.clone().cancelled_owned().map(|()| drop(unready)));
-        Self { runtime, settings, ledger, queues, synced: lists.complete }
+        let unready = runtime.readiness().wait_for("ledger");
+        runtime.spawn(synced.clone().cancelled_owned().map(|()| drop(unready)));
+        Self { runtime, settings, ledger, queues, synced }
     }
 
     /// Waits for the ledger's first lists.

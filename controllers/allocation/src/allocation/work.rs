@@ -9,7 +9,7 @@ use service_client::text::{Text, Uid};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, WorkItem, WorkQueue};
-use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 
 use crate::ledger::{Changes, Ledger, LedgerCache};
@@ -26,12 +26,12 @@ pub(crate) struct Queues(pub(super) BTreeMap<Controller, Arc<WorkQueue>>);
 impl Queues {
     /// Enqueues the keys that a change of the ledger affects.
     pub(crate) fn ledger_changed(&self, changes: &Changes) {
-        let event = if changes.ranges { Event::RangesOrPools } else { Event::USAGE_CHANGED };
+        let event = if changes.ranges { Event::RangesOrPools } else { Event::UsageChanged };
         for (controller, queue) in &self.0 {
             if matches!(controller, Controller::PortRanges | Controller::Pools) {
-                if changes.ranges || changes.usage_changed() {
+                if changes.ranges || changes.usage {
                     // A new range is reconciled immediately, because nothing protects it from deletion until it has its finalizer.
-                    let urgency = if changes.ranges { Urgency::Now } else { Urgency::DEBOUNCED };
+                    let urgency = if changes.ranges { Urgency::Now } else { Urgency::Debounced };
                     self.enqueue_everything(*controller, urgency, event);
                 }
                 continue;
@@ -42,7 +42,7 @@ impl Queues {
                 );
             }
             if changes.ranges {
-                self.enqueue_everything(*controller, Urgency::DEBOUNCED, event);
+                self.enqueue_everything(*controller, Urgency::Debounced, event);
             }
         }
     }
@@ -107,21 +107,19 @@ impl Subject {
 
 /// A warning Event about the Service of a key.
 pub(crate) fn service_warning(
-    controller: Controller,
     key: &ServiceKey,
     uid: Uid,
     reason: &'static str,
     message: String,
-) -> Note {
-    Note {
-        kind: "Service",
-        api_version: "v1",
+) -> ObjectEvent {
+    ObjectEvent {
+        kind: "Service".into(),
+        api_version: "v1".into(),
         namespace: key.namespace().into(),
         name: key.name().into(),
         uid,
         warning: true,
         reason,
         message,
-        controller,
     }
 }

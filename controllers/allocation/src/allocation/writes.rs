@@ -15,11 +15,12 @@ use serde_json::{Value, json};
 use service_allocators::ServiceKey;
 use service_allocators::pools::Seconds;
 use service_api::crds::NodePort;
+use service_client::objects::ObjectKind;
+use service_client::status::request_error_of;
 use service_controllers_runtime::reconcile::{Attempt, WriteTarget};
 
 use super::desired::DesiredRecord;
-use crate::api::{Answer, RequestError, Resource, Verb};
-use crate::client::request_error_of;
+use crate::api::{RequestError, RequestResult, Verb};
 use crate::keys;
 use crate::ledger::{IN_USE, LAST_CLAIM, Ledger, MANAGED_BY, MANAGER, Record, RecordKind, SERVICE_UID};
 use crate::objects::Stored;
@@ -68,7 +69,7 @@ impl Server {
     }
 
     /// Reads a record. Returns `None` if it does not exist.
-    pub(crate) async fn record(&self, kind: RecordKind, name: &str) -> Answer<Option<Record>> {
+    pub(crate) async fn record(&self, kind: RecordKind, name: &str) -> RequestResult<Option<Record>> {
         match kind {
             RecordKind::Address => self
                 .addresses
@@ -85,7 +86,7 @@ impl Server {
     }
 
     /// Reads a Service. Returns `None` if it does not exist.
-    pub(crate) async fn service(&self, key: &ServiceKey) -> Answer<Option<Service>> {
+    pub(crate) async fn service(&self, key: &ServiceKey) -> RequestResult<Option<Service>> {
         let found = self.services(key.namespace()).get_opt(key.name()).await.map_err(request_error)?;
         Ok(found.map(|Stored(service)| service))
     }
@@ -96,7 +97,7 @@ impl Server {
         ledger: &Ledger,
         kind: RecordKind,
         name: &str,
-    ) -> Answer<Refreshed> {
+    ) -> RequestResult<Refreshed> {
         let before = ledger.with(|cache| cache.record_version(kind, name));
         let found = self.record(kind, name).await?;
         let is_cache_current = ledger.with(|cache| match &found {
@@ -107,7 +108,7 @@ impl Server {
     }
 
     /// Reads a Service into the cache. Returns whether the cache was updated; otherwise the watch will update it.
-    pub(crate) async fn refresh_service(&self, ledger: &Ledger, key: &ServiceKey) -> Answer<bool> {
+    pub(crate) async fn refresh_service(&self, ledger: &Ledger, key: &ServiceKey) -> RequestResult<bool> {
         let before = ledger.with(|cache| cache.service_version(key));
         let found = self.service(key).await?;
         Ok(ledger.with(|cache| match found {
@@ -117,7 +118,7 @@ impl Server {
     }
 
     /// Creates a record. It fails with [`RequestError::Exists`] if the address or port is already allocated.
-    pub(crate) async fn create(&self, attempt: &Attempt, desired: &DesiredRecord) -> Answer<Record> {
+    pub(crate) async fn create(&self, attempt: &Attempt, desired: &DesiredRecord) -> RequestResult<Record> {
         let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
         let request = async {
             if let Some(spec) = &desired.port {
@@ -149,7 +150,7 @@ impl Server {
         attempt: &Attempt,
         record: &Record,
         desired: &DesiredRecord,
-    ) -> Answer<Record> {
+    ) -> RequestResult<Record> {
         let mut patch = json!({"metadata": {
             "uid": record.uid, "resourceVersion": record.version.to_string(),
             "annotations": {SERVICE_UID: desired.parent_uid, LAST_CLAIM: Timestamp::now().to_string()},
@@ -176,7 +177,7 @@ impl Server {
         attempt: &Attempt,
         record: &Record,
         present: bool,
-    ) -> Answer<Record> {
+    ) -> RequestResult<Record> {
         let mut patch =
             json!({"metadata": {"uid": record.uid, "resourceVersion": record.version.to_string()}});
         let field = if present { "finalizers" } else { "$deleteFromPrimitiveList/finalizers" };
@@ -189,7 +190,7 @@ impl Server {
     }
 
     /// Deletes a record. Returns whether it is gone: it stays if it has the finalizer, or if another client has changed it.
-    pub(crate) async fn release(&self, attempt: &Attempt, record: &Record) -> Answer<bool> {
+    pub(crate) async fn release(&self, attempt: &Attempt, record: &Record) -> RequestResult<bool> {
         let preconditions = Preconditions {
             uid: Some(record.uid.to_string()),
             resource_version: Some(record.version.to_string()),
@@ -207,7 +208,7 @@ impl Server {
         };
         let deleted =
             ignore_conflict(attempt.write(target(Verb::Delete, record), request, |(), _| {}).await)?;
-        Ok(deleted.is_some() && !record.has_finalizer())
+        Ok(deleted.is_some() && !record.has_finalizer)
     }
 
     /// Patches a Service, on the condition that it still has this UID and resource version.
@@ -217,7 +218,7 @@ impl Server {
         key: &ServiceKey,
         (uid, version): &(Uid, u64),
         patch: &Value,
-    ) -> Answer<Service> {
+    ) -> RequestResult<Service> {
         let mut patch = patch.clone();
         patch["metadata"]["resourceVersion"] = json!(version.to_string());
         patch["metadata"]["uid"] = json!(uid);
@@ -228,7 +229,7 @@ impl Server {
                 .map(|Stored(service)| service)
                 .map_err(request_error)
         };
-        let target = WriteTarget::new(Verb::Merge, Resource::Services, key.name(), Some(*version));
+        let target = WriteTarget::new(Verb::Merge, ObjectKind::Services, key.name(), Some(*version));
         attempt
             .write(target, request, |stored, written| written.after = resource_version(&stored.metadata))
             .await
@@ -239,7 +240,7 @@ async fn write_record(
     attempt: &Attempt,
     target: WriteTarget<'_>,
     request: impl Future<Output = Result<Record, kube::Error>>,
-) -> Answer<Record> {
+) -> RequestResult<Record> {
     attempt
         .write(target, async { request.await.map_err(request_error) }, |stored, written| {
             written.after = Some(stored.version);
@@ -251,10 +252,10 @@ fn target(verb: Verb, record: &Record) -> WriteTarget<'_> {
     WriteTarget::new(verb, resource(record.kind), &record.name, Some(record.version))
 }
 
-const fn resource(kind: RecordKind) -> Resource {
+const fn resource(kind: RecordKind) -> ObjectKind {
     match kind {
-        RecordKind::Address => Resource::Addresses,
-        RecordKind::Port => Resource::NodePorts,
+        RecordKind::Address => ObjectKind::Addresses,
+        RecordKind::Port => ObjectKind::NodePorts,
     }
 }
 
@@ -268,7 +269,7 @@ fn resource_version(metadata: &ObjectMeta) -> Option<u64> {
 }
 
 /// Returns `None` if another client changed the object first. The watch delivers that change and enqueues the key again.
-pub(crate) fn ignore_conflict<T>(response: Answer<T>) -> Answer<Option<T>> {
+pub(crate) fn ignore_conflict<T>(response: RequestResult<T>) -> RequestResult<Option<T>> {
     match response {
         Err(RequestError::Conflict(_) | RequestError::NotFound(_) | RequestError::Exists(_)) => Ok(None),
         response => response.map(Some),

@@ -14,11 +14,9 @@
 //! The ledger decides nothing and writes nothing. After each write, a controller puts the response into the cache, so that the next
 //! decision in this process sees the write even before the watch delivers it.
 
-mod aliases;
 mod cache;
 mod labels;
 mod log;
-mod pool;
 mod record;
 mod service;
 mod trimmed;
@@ -29,17 +27,18 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use service_allocators::{NodePortRange, PortSharing};
 
-pub use aliases::{Entry, EntryKind, Facts, Fed, Happened, Known, Lean, Mark, Wanted, feed};
-pub use cache::{CachedVersion, ChangeCause, Changes, LedgerCache};
+pub(crate) use cache::CachedVersion;
+pub use cache::{Changes, LedgerCache};
 pub(crate) use cache::{
     LONGEST_REQUEST, MAX_LEAK_DURATION, Mode, RELEASE_DELAY, ResourceVersions, SLOW_RELEASE,
 };
 pub(crate) use log::object_name;
 pub(crate) use record::version_of;
-pub use record::{IN_USE, LAST_CLAIM, MANAGED_BY, MANAGER, Record, RecordKind, SERVICE_UID};
+pub use record::{IN_USE, Record, RecordKind, SERVICE_UID};
+pub(crate) use record::{LAST_CLAIM, MANAGED_BY, MANAGER};
 pub use service::CachedService;
 pub use trimmed::Trimmed;
-pub use watches::{WatchOptions, WatchProgress, watch_cluster};
+pub use watches::watch_cluster;
 
 /// The callback that is notified of changes.
 type Listener = Box<dyn Fn(Changes) + Send + Sync>;

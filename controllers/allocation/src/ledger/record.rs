@@ -18,13 +18,13 @@ use crate::text::Uid;
 pub const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 /// The annotation with the time at which a record was last reclaimed. To *reclaim* a record is to patch it so that it stays with its
 /// Service. Setting the annotation gives the record a new version.
-pub const LAST_CLAIM: &str = "service-control-plane.io/claimed-at";
+pub(crate) const LAST_CLAIM: &str = "service-control-plane.io/claimed-at";
 /// The finalizer that keeps an IPAddress for as long as a Service uses its address.
 pub const IN_USE: &str = "service-control-plane.io/in-use";
 /// The label of the NodePorts that our controllers manage.
-pub const MANAGED_BY: &str = "service-control-plane.io/managed-by";
+pub(crate) const MANAGED_BY: &str = "service-control-plane.io/managed-by";
 /// The value of the label [`MANAGED_BY`].
-pub const MANAGER: &str = "service-controller-manager";
+pub(crate) const MANAGER: &str = "service-controller-manager";
 
 /// Which kind of object a record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -84,10 +84,10 @@ pub struct Record {
     pub managed: bool,
     /// When it was created.
     pub created: Seconds,
-    /// Whether it has a deletion timestamp. See [`Self::is_being_deleted`].
-    pub going: bool,
-    /// Whether it has the finalizer [`IN_USE`]. See [`Self::has_finalizer`].
-    pub guarded: bool,
+    /// Whether it has a deletion timestamp. Its value stays allocated until the object is gone.
+    pub is_being_deleted: bool,
+    /// Whether it has the finalizer [`IN_USE`].
+    pub has_finalizer: bool,
     /// The spec, if it is a NodePort.
     pub port: Option<Box<NodePortSpec>>,
 }
@@ -133,25 +133,15 @@ impl Record {
             parent_uid: annotations.and_then(|all| all.get(SERVICE_UID)).map(|uid| uid.as_str().into()),
             managed: false,
             created: meta.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
-            going: meta.deletion_timestamp.is_some(),
-            guarded: meta.finalizers.iter().flatten().any(|name| name == IN_USE),
+            is_being_deleted: meta.deletion_timestamp.is_some(),
+            has_finalizer: meta.finalizers.iter().flatten().any(|name| name == IN_USE),
             port: None,
         }
     }
 
-    /// Whether it has a deletion timestamp. Its value stays allocated until the object is gone.
-    pub const fn is_being_deleted(&self) -> bool {
-        self.going
-    }
-
-    /// Whether it has the finalizer [`IN_USE`].
-    pub const fn has_finalizer(&self) -> bool {
-        self.guarded
-    }
-
     /// Whether the request that creates the record is still waiting for a response. Such a record is cached in advance, so that no other
     /// reconcile chooses its value. The term comes from kube-scheduler's assumed pods.
-    pub const fn is_assumed(&self) -> bool {
+    pub(crate) const fn is_assumed(&self) -> bool {
         self.version == 0
     }
 
@@ -161,12 +151,12 @@ impl Record {
     }
 
     /// The address, if it is an IPAddress with a valid name.
-    pub fn address(&self) -> Option<IpAddr> {
+    pub(crate) fn address(&self) -> Option<IpAddr> {
         (self.kind == RecordKind::Address).then(|| self.name.parse().ok()).flatten()
     }
 
     /// The port, if it is a NodePort with a valid name.
-    pub fn number(&self) -> Option<u16> {
+    pub(crate) fn number(&self) -> Option<u16> {
         (self.kind == RecordKind::Port).then(|| port_of(&self.name)).flatten()
     }
 }

@@ -28,8 +28,8 @@ pub struct CachedService {
     pub version: u64,
     /// When it was created.
     pub created: Seconds,
-    /// Whether it has a deletion timestamp. See [`Self::is_being_deleted`].
-    pub going: bool,
+    /// Whether it has a deletion timestamp. It keeps its values until it is gone.
+    pub is_being_deleted: bool,
     service: ServiceKey,
     addresses: SmallVec<[IpAddr; 1]>,
     pub(super) labels: Option<PackedLabels>,
@@ -52,7 +52,7 @@ struct Extras {
 
 impl CachedService {
     /// Builds the cached form of `service`, which has this key and UID.
-    pub fn of(key: &ServiceKey, uid: Uid, service: &Service) -> Self {
+    pub(crate) fn of(key: &ServiceKey, uid: Uid, service: &Service) -> Self {
         let meta = &service.metadata;
         let is_being_deleted = meta.deletion_timestamp.is_some();
         let Claim { service: key, addresses, invalid, ports } = Claim::with_key(key.clone(), service);
@@ -69,17 +69,12 @@ impl CachedService {
             uid,
             version: version_of(meta),
             created: meta.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
-            going: is_being_deleted,
+            is_being_deleted,
             service: key,
             addresses: addresses.into(),
             labels: meta.labels.as_ref().map(PackedLabels::new),
             extras: (extras != Extras::default()).then(|| Box::new(extras)),
         }
-    }
-
-    /// Whether it has a deletion timestamp. It keeps its values until it is gone.
-    pub const fn is_being_deleted(&self) -> bool {
-        self.going
     }
 
     /// Rebuilds a Service that has only the name, the labels, the cluster IPs and the node ports of this cached Service.
@@ -95,7 +90,7 @@ impl CachedService {
     }
 
     /// The values in its spec, as input for `service_allocators::audit`.
-    pub fn claim(&self) -> Claim {
+    pub(crate) fn claim(&self) -> Claim {
         Claim {
             service: self.service.clone(),
             addresses: self.addresses.to_vec(),
@@ -121,7 +116,7 @@ impl CachedService {
     }
 
     /// The cluster IPs in its spec that are not valid addresses.
-    pub fn invalid(&self) -> &[String] {
+    pub(crate) fn invalid(&self) -> &[String] {
         self.extras.as_ref().map_or(&[], |extras| &extras.invalid)
     }
 
@@ -133,12 +128,12 @@ impl CachedService {
     }
 
     /// Its distinct node ports, including the health check node port.
-    pub fn ports(&self) -> &[(u16, Protocols)] {
+    pub(crate) fn ports(&self) -> &[(u16, Protocols)] {
         self.extras.as_ref().map_or(&[], |extras| &extras.ports)
     }
 
     /// The whole Service, if it is pending, which means that it still needs a cluster IP or a node port.
-    pub fn pending(&self) -> Option<&Service> {
+    pub(crate) fn pending(&self) -> Option<&Service> {
         self.extras.as_ref()?.pending.as_deref()
     }
 
@@ -148,7 +143,7 @@ impl CachedService {
     }
 
     /// The NodePorts that it should have, by name.
-    pub fn node_ports(&self, per_protocol: bool) -> BTreeMap<String, NodePortSpec> {
+    pub(crate) fn node_ports(&self, per_protocol: bool) -> BTreeMap<String, NodePortSpec> {
         self.port_spec().map(|service| nodeport::of_service(service, per_protocol)).unwrap_or_default()
     }
 }

@@ -13,12 +13,11 @@ use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use kube::{Client, ResourceExt as _};
 use service_allocators::ServiceKey;
-use service_api::crds::{NodePort, NodePortRange};
+use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use tokio_util::sync::CancellationToken;
 
 use super::Ledger;
 use super::cache::LedgerCache;
-use super::pool::WatchedPool;
 use super::record::{RecordKind, parse_version};
 use super::trimmed::Trimmed;
 use crate::api::WatchError;
@@ -60,32 +59,17 @@ struct ListProgress {
     restored: bool,
 }
 
-/// The progress of the watches that [`watch_cluster`] starts.
-#[derive(Debug)]
-pub struct WatchProgress {
-    /// Cancelled when every kind has been listed once, or is known not to be served.
-    pub complete: CancellationToken,
-}
-
-/// Which kinds are watched in addition to Services, IPAddresses, NodePorts and the ranges.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WatchOptions {
-    /// ServicePools, and the namespaces that they select.
-    pub pools: bool,
-}
-
 /// Keeps `ledger` up to date until `shutdown`. The caller must poll the returned future, which runs the watches and
-/// propagates their panics.
+/// propagates their panics. The returned token is cancelled when every kind has been listed once, or is known not to be served.
 ///
 /// Lists, failures and objects that cannot be decoded are counted in `metrics`, and failures are logged through `failures`.
 pub fn watch_cluster(
     client: &Client,
     ledger: &Ledger,
-    options: WatchOptions,
     metrics: WatchMetrics,
     failures: Arc<FailureLog>,
     shutdown: CancellationToken,
-) -> (WatchProgress, impl Future<Output = ()> + use<>) {
+) -> (CancellationToken, impl Future<Output = ()> + use<>) {
     let complete = CancellationToken::new();
     let shared = Arc::new(SharedState {
         ledger: ledger.clone(),
@@ -94,16 +78,15 @@ pub fn watch_cluster(
         metrics,
         outage: Arc::default(),
     });
-    let mut all = vec![
+    let all = [
         shared.declare_watch(services()),
         shared.declare_watch(addresses()),
         shared.declare_watch(cidrs()),
         shared.declare_watch(ports()),
         shared.declare_watch(port_ranges()),
+        shared.declare_watch(namespaces()),
+        shared.declare_watch(pools()),
     ];
-    if options.pools {
-        all.extend([shared.declare_watch(namespaces()), shared.declare_watch(pools())]);
-    }
     let mut watches = WatchSet::new(client.clone(), Arc::clone(&shared.outage), shutdown.clone());
     let work = async move {
         for start in all {
@@ -113,7 +96,7 @@ pub fn watch_cluster(
             std::panic::resume_unwind(error.into_panic());
         }
     };
-    (WatchProgress { complete }, work)
+    (complete, work)
 }
 
 fn now() -> i64 {
@@ -190,13 +173,10 @@ fn port_ranges() -> Handlers<NodePortRange> {
     }
 }
 
-fn pools() -> Handlers<WatchedPool> {
+fn pools() -> Handlers<ServicePool> {
     Handlers {
         cached: |cache| cluster_scoped(cache.pools().keys().map(String::as_str)),
-        set: |cache, WatchedPool(pool, ports)| {
-            cache.set_pool(pool);
-            cache.live.pools.restore_ports(ports);
-        },
+        set: LedgerCache::set_pool,
         remove: |cache, (_, name), _| cache.remove_pool(name),
         begin_list: |_| {},
     }
@@ -220,7 +200,7 @@ impl SharedState {
             let report = WatchReport::new(K::KIND.resource(), &shared.metrics, &shared.failures);
             report.add_reader("the ledger");
             let observer = Arc::new(LedgerWatch { shared: Arc::clone(&shared), report });
-            let guard = shared.metrics.health().guard_of::<K>(observer);
+            let guard = shared.metrics.health().guard(K::KIND, observer);
             let mut list = None;
             watches
                 .start(Arc::clone(&guard), move |event| shared.handle(&handlers, event, &mut list, &guard));
@@ -306,27 +286,27 @@ struct LedgerWatch {
 }
 
 impl Observer for LedgerWatch {
-    fn answered(&self, kind: ObjectKind) {
-        self.report.answered(kind);
+    fn on_response(&self, kind: ObjectKind) {
+        self.report.on_response(kind);
         self.shared.outage.answered();
     }
 
-    fn listed(&self, kind: ObjectKind) {
-        self.report.listed(kind);
+    fn on_list(&self, kind: ObjectKind) {
+        self.report.on_list(kind);
     }
 
-    fn undecodable(&self, kind: ObjectKind) {
-        self.report.undecodable(kind);
+    fn on_undecodable(&self, kind: ObjectKind) {
+        self.report.on_undecodable(kind);
     }
 
-    fn works(&self, kind: ObjectKind) {
+    fn on_healthy(&self, kind: ObjectKind) {
         // The watch is healthy, so the cached objects of this kind are current.
-        self.report.works(kind);
+        self.report.on_healthy(kind);
         self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), false));
     }
 
-    fn failed(&self, kind: ObjectKind, error: &WatchError, retry_delay: Duration) {
-        self.report.failed(kind, error, retry_delay);
+    fn on_failure(&self, kind: ObjectKind, error: &WatchError, retry_delay: Duration) {
+        self.report.on_failure(kind, error, retry_delay);
         let is_served = !error.is_not_served(kind);
         self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), is_served));
         if !is_served {

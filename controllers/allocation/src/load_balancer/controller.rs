@@ -11,11 +11,12 @@ use k8s_openapi::api::core::v1::Service;
 use parking_lot::Mutex;
 use service_allocators::load_balancer::{Labels, PoolKind, is_load_balancer};
 use service_allocators::pools::Level;
-use service_client::api::Resource;
+use service_client::objects::ObjectKind;
+use service_client::watch::cache::ObjectName;
 use service_client::watch::stream::Selectors;
-use service_controllers_runtime::controller::{ControllerId, ObjectName};
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
-use service_controllers_runtime::report::note::ObjectEvent;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 use service_controllers_runtime::startup::Runtime;
 
@@ -23,7 +24,7 @@ use super::metrics::LoadBalancerMetrics;
 use super::plan::service::Decision;
 use super::plan::{pool, service};
 use super::state::{Caches, State};
-use crate::allocation::WantedCondition;
+use crate::allocation::DesiredCondition;
 
 const CONCURRENCY: usize = 8;
 /// The shortest time between two writes of a pool's status.
@@ -33,7 +34,6 @@ const CONTESTED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How load-balancer-controller runs.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Settings {
     /// The `spec.loadBalancerClass` that it serves. `None` serves the Services without a class.
     pub class: Option<String>,
@@ -45,13 +45,13 @@ pub struct Settings {
 
 /// Adds the controller and its watches to `runtime`.
 pub fn add_to(runtime: &mut Runtime, settings: Settings) {
-    let service_queue = runtime.add_queue(ControllerId::LoadBalancer, CONCURRENCY, Duration::ZERO);
-    let pool_queue = runtime.add_queue(ControllerId::LoadBalancerPool, CONCURRENCY, Duration::ZERO);
+    let service_queue = runtime.add_queue(Controller::LoadBalancer, CONCURRENCY, Duration::ZERO);
+    let pool_queue = runtime.add_queue(Controller::LoadBalancerPool, CONCURRENCY, Duration::ZERO);
     let state = Arc::new(Mutex::new(State {
         class: settings.class,
         metrics: settings.metrics,
-        service_queue: Arc::clone(&service_queue),
-        pool_queue: Arc::clone(&pool_queue),
+        service_queue,
+        pool_queue,
         caches: Caches::default(),
     }));
     runtime.follow_kind(Selectors::default(), &state, State::service_event);
@@ -64,9 +64,9 @@ pub fn add_to(runtime: &mut Runtime, settings: Settings) {
         runtime.follow_kind(selectors, &state, State::metallb_pool_event);
     }
     let services = ServiceReconciler { state: Arc::clone(&state), patcher: runtime.patcher() };
-    runtime.add_reconciler(service_queue, services);
-    runtime.add_reconciler(
-        pool_queue,
+    runtime.add_controller(Controller::LoadBalancer, services);
+    runtime.add_controller(
+        Controller::LoadBalancerPool,
         PoolReconciler { state, patcher: runtime.patcher(), levels: Mutex::default() },
     );
 }
@@ -76,13 +76,13 @@ struct ServiceReconciler {
     patcher: Patcher,
 }
 
-impl Reconciler<ObjectName> for ServiceReconciler {
+impl Reconciler for ServiceReconciler {
     fn enqueue_all(&self) {
         self.state.lock().enqueue_services(Event::Start);
     }
 
-    async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
-        let (name, now) = (attempt.key(), Timestamp::now());
+    async fn reconcile(&self, attempt: &Attempt) -> Outcome {
+        let (name, now) = (attempt.object(), Timestamp::now());
         let Some((service, decision)) = self.decide(name, now) else { return Ok(None) };
         if let Some(patch) = decision.patch {
             attempt.decided(|| {
@@ -97,7 +97,7 @@ impl Reconciler<ObjectName> for ServiceReconciler {
             }
             if !self
                 .patcher
-                .merge(attempt, (Resource::Services, service.as_ref()), Some("status"), patch)
+                .merge(attempt, (ObjectKind::Services, service.as_ref()), Some("status"), patch)
                 .await?
             {
                 attempt.keep_warnings();
@@ -105,9 +105,9 @@ impl Reconciler<ObjectName> for ServiceReconciler {
             }
         }
         if let Some((reason, message)) = decision.warning {
-            attempt.warn_about_object(ObjectEvent::warning(service.as_ref(), reason, message));
+            attempt.warn(ObjectEvent::warning(service.as_ref(), reason, message.clone()), message);
         } else if let Some((reason, message)) = decision.event {
-            attempt.event(ObjectEvent::normal(service.as_ref(), reason, message));
+            attempt.emit(ObjectEvent::normal(service.as_ref(), reason, message));
         }
         Ok(decision.recheck_at.map(|at| Duration::from_secs((at - now.as_second()).max(1).unsigned_abs())))
     }
@@ -157,13 +157,13 @@ struct PoolReconciler {
     levels: Mutex<BTreeMap<ObjectName, Level>>,
 }
 
-impl Reconciler<ObjectName> for PoolReconciler {
+impl Reconciler for PoolReconciler {
     fn enqueue_all(&self) {
         self.state.lock().enqueue_pools(Event::Start, |_| true);
     }
 
-    async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
-        let (name, now) = (attempt.key(), Timestamp::now());
+    async fn reconcile(&self, attempt: &Attempt) -> Outcome {
+        let (name, now) = (attempt.object(), Timestamp::now());
         let kind =
             if name.namespace.is_empty() { PoolKind::LoadBalancerPool } else { PoolKind::IPAddressPool };
         let (native_pool, metallb, usage, conditions) = {
@@ -213,12 +213,12 @@ impl PoolReconciler {
     /// The Events for new faults, and for a rise in the level of usage.
     fn new_events(
         &self,
-        attempt: &Attempt<ObjectName>,
+        attempt: &Attempt,
         usage: &service_allocators::load_balancer::Usage,
-        filling: &WantedCondition,
+        filling: &DesiredCondition,
     ) -> Vec<(&'static str, String)> {
         let level = crate::allocation::usage_level_of_reason(&filling.reason);
-        let before = self.levels.lock().insert(attempt.key().clone(), level).unwrap_or_default();
+        let before = self.levels.lock().insert(attempt.object().clone(), level).unwrap_or_default();
         let mut new_faults: Vec<_> =
             usage.faults.iter().filter(|fault| attempt.warnings().state(&fault.message)).collect();
         new_faults.truncate(5);
@@ -228,16 +228,16 @@ impl PoolReconciler {
 
     async fn apply(
         &self,
-        attempt: &Attempt<ObjectName>,
+        attempt: &Attempt,
         object: &impl kube::Resource<DynamicType = ()>,
         events: Vec<(&'static str, String)>,
         patch: Option<serde_json::Value>,
     ) -> Outcome {
         for (reason, message) in events {
-            attempt.event(ObjectEvent::warning(object, reason, message));
+            attempt.emit(ObjectEvent::warning(object, reason, message));
         }
         if let Some(patch) = patch {
-            self.patcher.merge(attempt, (Resource::Pools, object), Some("status"), patch).await?;
+            self.patcher.merge(attempt, (ObjectKind::Pools, object), Some("status"), patch).await?;
         }
         Ok(None)
     }

@@ -22,7 +22,7 @@ use service_api::service::spec_of;
 use service_client::objects::Lenient;
 use service_client::watch::cache::{Cache, ObjectName};
 use service_client::watch::stream::WatchEvent;
-use service_controllers_runtime::controller::ControllerId;
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{WorkItem, WorkQueue};
 use service_controllers_runtime::report::trigger::{Event, Trigger};
@@ -97,7 +97,7 @@ impl State {
             let has_condition = [ASSIGNED_CONDITION, ANNOUNCED_CONDITION]
                 .iter()
                 .any(|kind| condition(&service, kind).is_some());
-            let manager = other_manager(&service, ControllerId::LoadBalancer.name());
+            let manager = other_manager(&service, Controller::LoadBalancer.name());
             service.metadata.managed_fields = None;
             let has_external_ips = spec_of(&service).external_ips.as_ref().is_some_and(|ips| !ips.is_empty());
             (is_load_balancer(&service) || has_condition || has_external_ips)
@@ -131,7 +131,7 @@ impl State {
         for (service, change) in [(old, -1), (new, 1)] {
             let Some(service) = service.filter(|service| is_served(service)) else { continue };
             self.metrics.count_service(service, change);
-            self.enqueue_pools(Event::USAGE_CHANGED, |pool| {
+            self.enqueue_pools(Event::UsageChanged, |pool| {
                 recorded_pools(service).any(|recorded| recorded == pool)
             });
         }
@@ -151,8 +151,8 @@ impl State {
         let kept = self.caches.ownership.get(name).map_or(&[][..], |ownership| &ownership.addresses);
         for address in held.iter().filter(|address| !kept.contains(address)) {
             tracing::info!(
-                target: ControllerId::LoadBalancer.names().target,
-                controller = ControllerId::LoadBalancer.name(),
+                target: Controller::LoadBalancer.names().target,
+                controller = Controller::LoadBalancer.name(),
                 namespace = &*name.namespace,
                 service = &*name.name,
                 pool = self.caches.allocator.pool_of(*address).map(|pool| pool.name.as_str()),
@@ -180,7 +180,7 @@ impl State {
         neighbours.extend(allocator.neighbours(&key));
         let pools: Vec<String> =
             addresses.iter().filter_map(|ip| Some(allocator.pool_of(*ip)?.name.clone())).collect();
-        self.enqueue_pools(Event::USAGE_CHANGED, |pool| pools.iter().any(|affected| affected == pool));
+        self.enqueue_pools(Event::UsageChanged, |pool| pools.iter().any(|affected| affected == pool));
         for other in neighbours {
             let item = WorkItem::new(
                 ObjectName::new(other.namespace(), other.name()),
@@ -190,7 +190,7 @@ impl State {
             self.service_queue.enqueue(item.about(Some(&name.name)));
         }
         for other in self.caches.waiting.iter().filter(|_| freed) {
-            self.enqueue(other.clone(), Event::CameFree);
+            self.enqueue(other.clone(), Event::ValueReleased);
         }
     }
 
@@ -267,7 +267,7 @@ impl State {
     pub(super) fn enqueue_pools(&self, event: Event, is_affected: impl Fn(&str) -> bool) {
         let all = self.caches.native_pools.keys().chain(self.caches.metallb_pools.keys());
         for name in all.filter(|name| is_affected(&name.name)) {
-            self.pool_queue.enqueue(WorkItem::new(name.clone(), Urgency::DEBOUNCED, event));
+            self.pool_queue.enqueue(WorkItem::new(name.clone(), Urgency::Debounced, event));
         }
     }
 

@@ -8,7 +8,7 @@ use kube::Api;
 use kube::runtime::controller::Action;
 use kube::runtime::finalizer::{self, finalizer};
 use parking_lot::Mutex;
-use service_client::api::{Answer, RequestError, Resource, Verb};
+use service_client::api::{RequestError, RequestResult, Verb};
 use service_client::keys;
 use service_client::objects::{IpAddressWire, Lenient, ObjectKind};
 use service_client::status::request_error_of;
@@ -20,7 +20,7 @@ use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{
     Attempt, Error, Outcome, Patcher, Reconciler, WorkItem, WorkQueue, WriteTarget,
 };
-use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 use service_controllers_runtime::startup::{Runtime, Watch};
 
@@ -78,10 +78,8 @@ impl Reconciler for CidrController {
             (true, true) => match self.decide_removal(&cidr) {
                 Hold::Free => self.toggle_finalizer(attempt, &cidr, "remove the finalizer").await,
                 // The grace period has not ended yet.
-                Hold::Notice(wait) => return Ok(Some(wait)),
-                Hold::Addresses { count, parents } => {
-                    self.report_blocked(attempt, &cidr, count, &parents).await
-                }
+                Hold::GracePeriod(wait) => return Ok(Some(wait)),
+                Hold::Addresses(parents) => self.report_blocked(attempt, &cidr, &parents).await,
             },
             (true, false) => Ok(()),
         };
@@ -130,13 +128,12 @@ impl CidrController {
         &self,
         attempt: &Attempt,
         cidr: &Arc<ServiceCidr>,
-        count: usize,
         parents: &[Parent],
-    ) -> Answer<()> {
-        self.set_condition(attempt, cidr, &plan::blocked(count, parents)).await?;
+    ) -> RequestResult<()> {
+        self.set_condition(attempt, cidr, &plan::blocked(parents)).await?;
         // The ServiceCIDR is being deleted. `is_terminating` is true only once its Ready condition says so.
         if !cidr.is_terminating() {
-            attempt.emit(in_use(cidr, &plan::holders(count, parents)));
+            attempt.emit(in_use(cidr, &plan::holders(parents)));
         }
         Ok(())
     }
@@ -147,7 +144,7 @@ impl CidrController {
         attempt: &Attempt,
         cidr: &Arc<ServiceCidr>,
         decision: &str,
-    ) -> Answer<()> {
+    ) -> RequestResult<()> {
         let no_op_handler = |_| async { Ok::<_, Infallible>(Action::await_change()) };
         let patch = async {
             let patched =
@@ -160,15 +157,19 @@ impl CidrController {
             })
         };
         let name = cidr.name();
-        let target =
-            WriteTarget::new(Verb::Merge, Resource::ServiceCidrs, &name, cidr.version().parse().ok());
+        let target = WriteTarget::new(Verb::Merge, ObjectKind::Cidrs, &name, cidr.version().parse().ok());
         attempt.decided(|| decision.to_owned());
         attempt.write(target, patch, |(), _| {}).await?;
         self.cache.lock().mark_outdated(cidr);
         Ok(())
     }
 
-    async fn set_condition(&self, attempt: &Attempt, cidr: &Arc<ServiceCidr>, ready: &Ready) -> Answer<()> {
+    async fn set_condition(
+        &self,
+        attempt: &Attempt,
+        cidr: &Arc<ServiceCidr>,
+        ready: &Ready,
+    ) -> RequestResult<()> {
         if cidr.has_condition(ready) {
             return Ok(());
         }
@@ -177,7 +178,7 @@ impl CidrController {
         }
         attempt.decided(|| if ready.usable { "set Ready" } else { "set Terminating" }.to_owned());
         let patch = cidr.condition_patch(ready, jiff::Timestamp::now());
-        if self.patcher.merge(attempt, (Resource::ServiceCidrs, &**cidr), Some("status"), patch).await? {
+        if self.patcher.merge(attempt, (ObjectKind::Cidrs, &**cidr), Some("status"), patch).await? {
             self.cache.lock().mark_outdated(cidr);
         }
         Ok(())
@@ -198,10 +199,10 @@ pub(crate) fn finalizer_error(error: &kube::Error) -> RequestError {
 }
 
 /// The Event about a ServiceCIDR whose deletion is blocked by allocated addresses. `holders` describes those addresses and their Services.
-pub(crate) fn in_use(cidr: &ServiceCidr, holders: &str) -> Note {
-    Note {
-        kind: "ServiceCIDR",
-        api_version: "networking.k8s.io/v1",
+pub(crate) fn in_use(cidr: &ServiceCidr, holders: &str) -> ObjectEvent {
+    ObjectEvent {
+        kind: "ServiceCIDR".into(),
+        api_version: "networking.k8s.io/v1".into(),
         namespace: "".into(),
         name: cidr.name(),
         uid: Uid::from(cidr.metadata.uid.as_deref().unwrap_or_default()),
@@ -210,6 +211,5 @@ pub(crate) fn in_use(cidr: &ServiceCidr, holders: &str) -> Note {
         message: format!(
             "The ServiceCIDR will be deleted when no allocated address depends on it: it still contains {holders}"
         ),
-        controller: Controller::Cidrs,
     }
 }

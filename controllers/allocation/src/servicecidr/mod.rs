@@ -3,13 +3,9 @@
 //! `controller` has the reconciler, `cache` stores the watched objects, `plan` makes the decisions, and `object` decodes and patches a
 //! ServiceCIDR.
 
-mod aliases;
 mod cache;
 pub(crate) mod controller;
 pub(crate) mod object;
 pub mod plan;
 
 pub use controller::add_to;
-
-#[allow(deprecated)]
-pub use crate::compat::servicecidr::{reconcile, run, state};

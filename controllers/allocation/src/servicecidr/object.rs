@@ -19,16 +19,16 @@ pub(crate) const TERMINATING: &str = "Terminating";
 /// A ServiceCIDR. It decodes from any JSON, so that one bad object cannot fail a list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Resource)]
 #[resource(inherit = k8s_openapi::api::networking::v1::ServiceCIDR)]
-pub struct ServiceCidr {
+pub(crate) struct ServiceCidr {
     /// Metadata.
-    pub metadata: ObjectMeta,
+    pub(crate) metadata: ObjectMeta,
     /// Spec, as it was written.
-    pub spec: Value,
+    pub(crate) spec: Value,
     /// Status, as it was written.
-    pub status: Value,
+    pub(crate) status: Value,
     /// The error, if its metadata cannot be decoded.
     #[serde(skip)]
-    pub unreadable: Option<String>,
+    pub(crate) unreadable: Option<String>,
 }
 
 impl<'de> Deserialize<'de> for ServiceCidr {
@@ -100,39 +100,39 @@ pub struct Ready {
 impl ServiceCidr {
     /// Its name.
     #[must_use]
-    pub fn name(&self) -> Text {
+    pub(crate) fn name(&self) -> Text {
         self.metadata.name.as_deref().unwrap_or_default().into()
     }
 
     /// Its resource version.
     #[must_use]
-    pub fn version(&self) -> &str {
+    pub(crate) fn version(&self) -> &str {
         self.metadata.resource_version.as_deref().unwrap_or_default()
     }
 
     /// Its valid prefixes.
     #[must_use]
-    pub fn prefixes(&self) -> Vec<IpNet> {
+    pub(crate) fn prefixes(&self) -> Vec<IpNet> {
         let listed = self.spec["cidrs"].as_array().into_iter().flatten();
         listed.filter_map(|prefix| prefix.as_str()?.parse().ok()).collect()
     }
 
     /// Its deletion timestamp.
     #[must_use]
-    pub fn deleted(&self) -> Option<Seconds> {
+    pub(crate) fn deleted(&self) -> Option<Seconds> {
         self.metadata.deletion_timestamp.as_ref().map(|time| time.0.as_second())
     }
 
     /// Whether it carries our finalizer.
     #[must_use]
-    pub fn has_finalizer(&self) -> bool {
+    pub(crate) fn has_finalizer(&self) -> bool {
         let finalizers = self.metadata.finalizers.iter().flatten();
         finalizers.into_iter().any(|finalizer| finalizer == keys::SERVICE_CIDR_FINALIZER)
     }
 
     /// Whether its Ready condition already reports a blocked deletion.
     #[must_use]
-    pub fn is_terminating(&self) -> bool {
+    pub(crate) fn is_terminating(&self) -> bool {
         self.conditions().iter().any(|c| c["type"] == "Ready" && c["reason"] == TERMINATING)
     }
 
@@ -142,31 +142,31 @@ impl ServiceCidr {
 
     /// Whether its Ready condition already has this state.
     #[must_use]
-    pub fn has_condition(&self, wanted: &Ready) -> bool {
+    pub(crate) fn has_condition(&self, desired: &Ready) -> bool {
         let conditions = self.conditions();
         let Some(ready) = conditions.iter().find(|c| c["type"] == "Ready") else { return false };
-        ready["status"] == if wanted.usable { "True" } else { "False" }
-            && ready["reason"].as_str().unwrap_or_default() == wanted.reason
-            && ready["message"].as_str().unwrap_or_default() == wanted.message
+        ready["status"] == if desired.usable { "True" } else { "False" }
+            && ready["reason"].as_str().unwrap_or_default() == desired.reason
+            && ready["message"].as_str().unwrap_or_default() == desired.message
     }
 
     /// The status patch that sets the Ready condition. Other conditions, and other fields of the Ready condition, are kept. The
     /// transition time changes only if the condition's status changes.
     #[must_use]
-    pub fn condition_patch(&self, wanted: &Ready, now: jiff::Timestamp) -> Value {
+    pub(crate) fn condition_patch(&self, desired: &Ready, now: jiff::Timestamp) -> Value {
         let mut conditions = self.conditions();
         let index = conditions.iter().position(|c| c["type"] == "Ready").unwrap_or_else(|| {
             conditions.push(json!({"type": "Ready"}));
             conditions.len() - 1
         });
         let ready = &mut conditions[index];
-        let status = if wanted.usable { "True" } else { "False" };
+        let status = if desired.usable { "True" } else { "False" };
         if ready["status"] != status || !ready["lastTransitionTime"].is_string() {
             ready["lastTransitionTime"] = rfc3339(now.as_second()).into();
         }
         ready["status"] = status.into();
-        ready["reason"] = wanted.reason.into();
-        ready["message"] = wanted.message.as_str().into();
+        ready["reason"] = desired.reason.into();
+        ready["message"] = desired.message.as_str().into();
         json!({
             "metadata": {"uid": self.metadata.uid, "resourceVersion": self.metadata.resource_version},
             "status": {"conditions": conditions},

@@ -20,9 +20,9 @@ const MIN_IPV6_PREFIX_LENGTH: u8 = 64;
 const MAX_NAMED_SERVICES: usize = 3;
 
 /// The message of the Ready condition of a usable range.
-pub const READY: &str = "Kubernetes Service CIDR is ready";
+pub(crate) const READY: &str = "Kubernetes Service CIDR is ready";
 /// The start of the Ready condition's message while addresses block a deletion.
-pub const BLOCKED: &str =
+pub(crate) const BLOCKED: &str =
     "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
 
 /// Whether a ServiceCIDR that is being deleted must keep its finalizer, and why.
@@ -30,15 +30,10 @@ pub const BLOCKED: &str =
 pub enum Hold {
     /// The finalizer can be removed.
     Free,
-    /// Allocated addresses would be left outside all ranges.
-    Addresses {
-        /// The number of those addresses.
-        count: usize,
-        /// Their Services, in the order of the addresses.
-        parents: Vec<Parent>,
-    },
+    /// Allocated addresses would be left outside all ranges. This is the Service of each, in the order of the addresses.
+    Addresses(Vec<Parent>),
     /// The remaining grace period, in which allocators may not have noticed the deletion yet.
-    Notice(Duration),
+    GracePeriod(Duration),
 }
 
 /// The fields of a ServiceCIDR that decisions depend on.
@@ -55,7 +50,7 @@ pub struct Range {
 impl Range {
     /// The range of an object.
     #[must_use]
-    pub fn of(cidr: &Arc<ServiceCidr>) -> Self {
+    pub(crate) fn of(cidr: &Arc<ServiceCidr>) -> Self {
         Self { name: cidr.name().to_string(), prefixes: cidr.prefixes(), deleted: cidr.deleted() }
     }
 }
@@ -81,16 +76,16 @@ fn is_too_large(prefix: &IpNet) -> bool {
     prefix.addr().is_ipv6() && prefix.prefix_len() < MIN_IPV6_PREFIX_LENGTH
 }
 
-/// The Ready condition of a range whose deletion is blocked by `count` allocated addresses.
+/// The Ready condition of a range whose deletion is blocked by the allocated addresses of these Services.
 #[must_use]
-pub fn blocked(count: usize, parents: &[Parent]) -> Ready {
-    let message = format!("{BLOCKED}: {}", holders(count, parents));
+pub(crate) fn blocked(parents: &[Parent]) -> Ready {
+    let message = format!("{BLOCKED}: {}", holders(parents));
     Ready { usable: false, reason: TERMINATING, message }
 }
 
 /// The number of addresses that depend on a range, and the names of the first few Services that have those addresses.
 #[must_use]
-pub fn holders(count: usize, parents: &[Parent]) -> String {
+pub(crate) fn holders(parents: &[Parent]) -> String {
     let names: BTreeSet<&Parent> = parents.iter().collect();
     let named: Vec<String> = names
         .iter()
@@ -101,6 +96,7 @@ pub fn holders(count: usize, parents: &[Parent]) -> String {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
+    let count = parents.len();
     let addresses = if count == 1 { "address" } else { "addresses" };
     let services = if names.len() == 1 { "Service" } else { "Services" };
     format!("{count} {addresses} of {services} {}{more}", named.join(", "))
@@ -122,12 +118,12 @@ pub fn hold(
     }
     let parents = dependants(range, ranges, addresses);
     if !parents.is_empty() {
-        return Hold::Addresses { count: parents.len(), parents };
+        return Hold::Addresses(parents);
     }
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
     let remaining = range.deleted.unwrap_or_default() as f64 + grace.as_secs_f64() - now;
     if remaining > 0.0 {
-        Hold::Notice(Duration::from_secs_f64(remaining.min(grace.as_secs_f64())))
+        Hold::GracePeriod(Duration::from_secs_f64(remaining.min(grace.as_secs_f64())))
     } else {
         Hold::Free
     }
@@ -211,18 +207,15 @@ mod tests {
     }
 
     fn blocked_by(addresses: &[&str]) -> Hold {
-        Hold::Addresses { count: addresses.len(), parents: addresses.iter().map(|a| parent(a)).collect() }
+        Hold::Addresses(addresses.iter().map(|a| parent(a)).collect())
     }
 
     #[test]
     fn the_blocked_condition_lists_only_the_first_services() {
         let parents: Vec<Parent> = ["a", "b", "c", "d", "e", "a"].map(parent).into();
-        assert_eq!(holders(1, &parents[..1]), "1 address of Service default/a");
-        assert_eq!(
-            holders(6, &parents),
-            "6 addresses of Services default/a, default/b, default/c and 2 more"
-        );
-        let condition = blocked(1, &parents[..1]);
+        assert_eq!(holders(&parents[..1]), "1 address of Service default/a");
+        assert_eq!(holders(&parents), "6 addresses of Services default/a, default/b, default/c and 2 more");
+        let condition = blocked(&parents[..1]);
         assert!(
             condition.message.starts_with(BLOCKED) && condition.message.ends_with("default/a"),
             "{condition:?}"
@@ -245,7 +238,10 @@ mod tests {
                 Hold::Free
             );
             let outer_first = [outer, inner, same_as_inner];
-            assert_eq!(hold_of_first(&outer_first, &address, 1004.0), Hold::Notice(Duration::from_secs(6)));
+            assert_eq!(
+                hold_of_first(&outer_first, &address, 1004.0),
+                Hold::GracePeriod(Duration::from_secs(6))
+            );
             assert_eq!(hold_of_first(&outer_first, &address, 1010.0), Hold::Free);
             assert_eq!(
                 hold_of_first(&outer_first, &["10.50.0.9", "10.50.1.9"], 1010.0),
@@ -275,7 +271,7 @@ mod tests {
         let grace = Duration::from_secs(2);
         assert_eq!(
             hold(&terminating[0], &terminating, &no_addresses, grace, 1000.5),
-            Hold::Notice(Duration::from_millis(1500))
+            Hold::GracePeriod(Duration::from_millis(1500))
         );
         assert_eq!(hold(&terminating[0], &terminating, &no_addresses, grace, 1002.0), Hold::Free);
     }
@@ -327,7 +323,7 @@ mod tests {
     #[test]
     fn hold_frees_an_unused_range_after_the_grace_period() {
         let terminating = [range("a", "fd00::/112", true)];
-        assert_eq!(hold_of_first(&terminating, &[], 1004.0), Hold::Notice(Duration::from_secs(6)));
+        assert_eq!(hold_of_first(&terminating, &[], 1004.0), Hold::GracePeriod(Duration::from_secs(6)));
         assert_eq!(hold_of_first(&terminating, &[], 1010.0), Hold::Free);
         assert_eq!(hold_of_first(&terminating, &["fd00::ffff"], 1010.0), blocked_by(&["fd00::ffff"]));
     }

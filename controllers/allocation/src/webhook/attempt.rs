@@ -139,11 +139,11 @@ pub(super) fn attempt<'a>(
 ) -> Vec<Attempt> {
     let time = Timestamp::now();
     let at = time.as_millisecond();
-    cache.live.pools.advance(time.as_second(), &cache.live.ledger);
+    cache.tracker.pools.advance(time.as_second(), &cache.tracker.ledger);
     cache.releases.mark_used(claims.all().flat_map(|claim| claim.values.iter().copied()));
     claims.expire(cache, at);
     let pending = claims.pending(cache, at);
-    cache.live.pools.set_pending(pending, &cache.live.ledger);
+    cache.tracker.pools.set_pending(pending, &cache.tracker.ledger);
 
     let mut hints = Hints::default();
     hints.avoided = claims.overdue(cache, at);
@@ -162,7 +162,7 @@ pub(super) fn attempt<'a>(
         cache.releases.mark_used(attempt.decision.chosen.iter().copied());
         if let Some(claim) = &attempt.claim {
             for value in &claim.values {
-                cache.live.pools.hold(*value, Seconds::MAX);
+                cache.tracker.pools.hold(*value, Seconds::MAX);
             }
             claims.add(claim.clone());
         }

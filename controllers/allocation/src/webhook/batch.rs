@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use service_allocators::pools::Share;
 use service_client::error::with_causes;
+use service_client::status::request_error_of;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -28,7 +29,6 @@ use super::claims::Claims;
 use super::decide::Decision;
 use super::metrics::WebhookMetrics;
 use super::review::Change;
-use crate::client::request_error_of;
 use crate::ledger::Ledger;
 use crate::objects::Stored;
 

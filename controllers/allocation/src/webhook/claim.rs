@@ -46,7 +46,7 @@ const CONFLICT_WINDOW: Duration = Duration::from_secs(10);
 /// A claim that is dated this far in the future, or further, comes from a wrong clock and is ignored.
 const MAX_CLOCK_SKEW: Millis = 20_000;
 
-// In the text of a claim, these fields come after the values, because releases before 0.4.0 ignore unknown fields there.
+// In the text of a claim, these fields come after the values. All replicas read that text, even during a rolling upgrade.
 const BASE_FIELD: &str = "base=";
 const OUTCOME_FIELDS: [(Outcome, &str); 3] = [
     (Outcome::ExpectedToFail, "failing"),

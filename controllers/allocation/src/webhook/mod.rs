@@ -39,7 +39,6 @@ use service_allocators::{NodePortRange, PortSharing, ServiceKey};
 use service_api::names::dns_label;
 use tokio::time::Instant;
 
-use attempt::Job;
 use claims::Claims;
 use decide::{Decision, Input};
 use responses::RecentResponses;
@@ -93,29 +92,6 @@ impl Webhook {
     /// Its cache.
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
-    }
-
-    /// Responds immediately from the cache, like a [`Replica`] that has no time to wait and cannot reach the API server. Before the
-    /// caches are synced, this admits every request.
-    ///
-    /// # Errors
-    /// When the body is not a valid AdmissionReview with a request.
-    pub fn answer(&self, stage: Stage, body: &[u8]) -> Result<Vec<u8>, Malformed> {
-        let request = Request::read(stage, body)?;
-        let decision = match (self.cached_decision(&request), &request.subject) {
-            (Some(decision), _) => decision,
-            (None, _) if !self.ledger.with(|cache| cache.is_complete()) => Decision::default(),
-            (None, Subject::Change(change)) if !self.is_trivial(stage, change) => {
-                let job = Job::new(stage, Arc::clone(change), request.arrived);
-                let mut attempts = self
-                    .ledger
-                    .with(|cache| attempt::attempt(cache, &mut self.claims.lock(), self.share, [&job]));
-                attempts.pop().map(|attempt| attempt.decision).unwrap_or_default()
-            }
-            (None, Subject::Undecodable { key, error }) => self.decide_undecodable(key, error),
-            (None, _) => Decision::default(),
-        };
-        Ok(self.respond(&request, decision))
     }
 
     /// Rejects a Service that cannot be decoded. It is admitted only if it is a system Service or the cluster has no rules.

@@ -30,7 +30,6 @@ const KINDS_WITH_RULES: [&str; 2] = ["nodeportranges", "servicepools"];
 
 /// Why a review gets no response. The API server then applies the `failurePolicy`.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReviewError {
     /// The request is not a valid AdmissionReview.
     #[error(transparent)]

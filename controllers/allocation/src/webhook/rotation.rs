@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::Client;
-use service_client::bounded::bounded_by;
+use service_client::bounded::bounded;
 use service_client::error::with_causes;
 use service_client::status::request_error_of;
 use service_controllers_runtime::readiness::Pending;
@@ -75,7 +75,7 @@ pub enum Source {
 
 /// Keeps the serving certificate current.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct CertificateRotator {
     source: Source,
     serving: watch::Sender<Arc<Certificate>>,
 }
@@ -101,7 +101,7 @@ impl Source {
     }
 }
 
-impl Keeper {
+impl CertificateRotator {
     /// Loads or generates the first certificate.
     pub fn start(source: Source) -> Result<Self, WebhookCertificateError> {
         let first = Arc::new(source.load()?);
@@ -117,7 +117,7 @@ impl Keeper {
     }
 
     /// Runs until `shutdown`. `readiness_guard` keeps the process unready, and is dropped once the API server has the CA.
-    pub async fn keep(self, client: Client, readiness_guard: Pending, shutdown: CancellationToken) {
+    pub async fn run(self, client: Client, readiness_guard: Pending, shutdown: CancellationToken) {
         let work = async {
             match self.source.clone() {
                 Source::Files { certificate, .. } => {
@@ -150,7 +150,7 @@ impl Keeper {
 
     /// Adds the generated CA to the webhook configurations, and adds it again whenever they lose it.
     async fn publish_ca(&self, client: &Client, configuration: &str, readiness_guard: Pending) {
-        let bounded = bounded_by(client, REQUEST_TIMEOUT);
+        let bounded = bounded(client, REQUEST_TIMEOUT);
         let authority = self.serving.borrow().authority.clone().unwrap_or_default();
         let mut readiness_guard = Some(readiness_guard);
         let mut has_warned = false;
@@ -273,11 +273,11 @@ mod tests {
     async fn the_keeper_becomes_ready_after_publishing_the_ca_and_restores_a_lost_ca() {
         let (server, readiness) = (Server::new(), Readiness::default());
         let source = Source::Own { names: vec!["localhost".into()], configuration: NAME.into() };
-        let keeper = Keeper::start(source).unwrap();
-        let serving = keeper.current();
+        let rotator = CertificateRotator::start(source).unwrap();
+        let serving = rotator.current();
         let (readiness_guard, shutdown) = (readiness.wait_for("webhook"), CancellationToken::new());
         server.is_read_only.store(true, Ordering::Relaxed);
-        let work = tokio::spawn(keeper.keep(server.client(), readiness_guard, shutdown.clone()));
+        let work = tokio::spawn(rotator.run(server.client(), readiness_guard, shutdown.clone()));
         sleep(CHECK_INTERVAL).await;
         assert!(!readiness.pending().is_empty(), "the webhook must not be ready before its CA is published");
         server.is_read_only.store(false, Ordering::Relaxed);

@@ -89,11 +89,6 @@ pub async fn serve(
         .await;
 }
 
-/// [`after_delay`] with the default delay.
-pub fn after_drain(signal: CancellationToken) -> CancellationToken {
-    after_delay(signal, SHUTDOWN_DELAY)
-}
-
 /// A token that is cancelled `delay` after `signal`.
 pub fn after_delay(signal: CancellationToken, delay: Duration) -> CancellationToken {
     let shutdown = CancellationToken::new();

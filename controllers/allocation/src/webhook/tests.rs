@@ -14,9 +14,10 @@ use serde_json::{Value, json};
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value as PoolValue;
 
+use super::attempt::Job;
 use super::claim::{Claim, Outcome};
 use super::*;
-use crate::ledger::{WatchOptions, watch_cluster};
+use crate::ledger::watch_cluster;
 use crate::report::metrics::WatchMetrics;
 
 /// A webhook whose cache has one range and one pool: 10.96.0.128/28 and the ports 31000 to 31009 for the
@@ -62,8 +63,25 @@ fn admission_review(uid: &str, new: &Value, old: Option<&Value>) -> Value {
     }})
 }
 
+/// Decides like a `Replica` whose caches are synced, but without waiting or calling the API server.
+fn decide_from_cache(webhook: &Webhook, request: &Request) -> Decision {
+    match (webhook.cached_decision(request), &request.subject) {
+        (Some(decision), _) => decision,
+        (None, Subject::Change(change)) if !webhook.is_trivial(request.stage, change) => {
+            let job = Job::new(request.stage, Arc::clone(change), request.arrived);
+            let mut attempts = webhook
+                .ledger
+                .with(|cache| attempt::attempt(cache, &mut webhook.claims.lock(), webhook.share, [&job]));
+            attempts.remove(0).decision
+        }
+        (None, Subject::Undecodable { key, error }) => webhook.decide_undecodable(key, error),
+        (None, _) => Decision::default(),
+    }
+}
+
 fn respond(webhook: &Webhook, stage: Stage, admission_review: &Value) -> Value {
-    let review = webhook.answer(stage, admission_review.to_string().as_bytes()).unwrap();
+    let request = Request::read(stage, admission_review.to_string().as_bytes()).unwrap();
+    let review = webhook.respond(&request, decide_from_cache(webhook, &request));
     let mut review: Value = serde_json::from_slice(&review).unwrap();
     assert_eq!(review["response"]["uid"], admission_review["request"]["uid"]);
     if let Some(patch) = review["response"]["patch"].as_str() {
@@ -150,7 +168,7 @@ fn a_second_address_is_chosen_only_if_the_first_is_available(#[case] first: &str
         let cidr =
             json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/16", "fd00::/112"]}});
         cache.set_cidr(&serde_json::from_value(cidr).unwrap());
-        cache.live.set_address("10.96.0.5", 0);
+        cache.tracker.set_address("10.96.0.5", 0);
     });
     let new = service("shop", &json!({"clusterIP": first, "ipFamilyPolicy": "RequireDualStack"}));
     assert_eq!(
@@ -413,16 +431,16 @@ fn mutate_skips_addresses_that_are_already_allocated() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "addresses": ["10.96.0.128/30"]}));
     webhook.ledger.with(|cache| {
         for ip in ["10.96.0.128", "10.96.0.130"] {
-            cache.live.set_address(ip, 0);
+            cache.tracker.set_address(ip, 0);
         }
         let stored =
             service("shop", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 31000}]}));
         let stored: Service = serde_json::from_value(stored).unwrap();
         cache.set_service(&stored, 0);
-        assert!(cache.live.ledger.ports.contains(31000));
+        assert!(cache.tracker.ledger.ports.contains(31000));
         cache.remove_service(&ServiceKey::new("shop", "web"), 0);
-        assert!(!cache.live.ledger.ports.contains(31000));
-        cache.live.pools.hold(PoolValue::Port(31001), i64::MAX);
+        assert!(!cache.tracker.ledger.ports.contains(31000));
+        cache.tracker.pools.hold(PoolValue::Port(31001), i64::MAX);
     });
     for i in 0..2 {
         let new = service("shop", &json!({}));
@@ -437,8 +455,7 @@ fn mutate_skips_addresses_that_are_already_allocated() {
 #[case(r#"{"apiVersion": "admission.k8s.io/v1beta1", "request": {}}"#, "admissionReviewVersions")]
 #[case(r#"{"apiVersion": "admission.k8s.io/v1"}"#, "has no request")]
 fn a_malformed_admission_review_returns_an_error(#[case] body: &str, #[case] text: &str) {
-    let webhook = webhook(Share::WHOLE, json!({}));
-    let error = webhook.answer(Stage::Mutate, body.as_bytes()).unwrap_err().to_string();
+    let error = Request::read(Stage::Mutate, body.as_bytes()).map(drop).unwrap_err().to_string();
     assert!(error.contains(text), "{error}");
 }
 
@@ -476,13 +493,11 @@ async fn the_cache_syncs_without_the_crds() {
     let settings = Settings { node_ports: "30000-32767".parse().unwrap(), share: Share::WHOLE };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let shutdown = tokio_util::sync::CancellationToken::new();
-    let options = WatchOptions { pools: true };
     let (client, metrics) = (server_without_crds(), WatchMetrics::default());
-    let (progress, work) =
-        watch_cluster(&client, webhook.ledger(), options, metrics, Arc::default(), shutdown.clone());
+    let (listed, work) = watch_cluster(&client, webhook.ledger(), metrics, Arc::default(), shutdown.clone());
     assert!(!webhook.ledger.with(|cache| cache.is_complete()));
     let work = tokio::spawn(work);
-    progress.complete.cancelled().await;
+    listed.cancelled().await;
     let new = service("shop", &json!({}));
     assert_eq!(
         respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)),
@@ -492,15 +507,14 @@ async fn the_cache_syncs_without_the_crds() {
     work.await.unwrap();
 }
 
-#[test]
-fn requests_are_admitted_unchanged_until_the_cache_is_synced() {
-    let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
+#[tokio::test(start_paused = true)]
+async fn a_replica_is_not_ready_until_the_cache_is_synced() {
+    let webhook = webhook(Share::WHOLE, json!({}));
     webhook.ledger.with(|cache| cache.expect_list("services"));
-    let outside = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
-    assert_eq!(
-        respond(&webhook, Stage::Mutate, &admission_review("1", &outside, None))["allowed"],
-        json!(true)
-    );
+    let (replica, _batcher) = Replica::new(webhook, server_without_crds(), "default", "webhook");
+    let body = admission_review("1", &service("shop", &json!({})), None).to_string();
+    let result = replica.review(Stage::Mutate, body.as_bytes(), Duration::from_secs(10)).await;
+    assert!(matches!(result, Err(ReviewError::NotReady)), "{result:?}");
 }
 
 /// The version of the newest listed object would be too low. A newer Service may have been deleted before this replica started, and
@@ -516,9 +530,8 @@ async fn a_new_replica_starts_from_the_resource_versions_of_its_lists() {
     });
     let (webhook, client) = (webhook(Share::WHOLE, json!({})), kube::Client::new(server, "default"));
     let (metrics, failures, shutdown) = Default::default();
-    let (lists, watches) =
-        watch_cluster(&client, &webhook.ledger, WatchOptions { pools: false }, metrics, failures, shutdown);
-    lists.complete.run_until_cancelled(watches).await;
+    let (listed, watches) = watch_cluster(&client, &webhook.ledger, metrics, failures, shutdown);
+    listed.run_until_cancelled(watches).await;
     let seen = webhook.ledger.with(|cache| cache.releases.seen);
     assert_eq!((seen.services, seen.addresses), (50, 50));
 }

@@ -5,7 +5,6 @@
 //! never expire; see `docs/decisions/0052-expiry.md`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -26,8 +25,6 @@ use rustls::server::ParsedCertificate;
 use service_client::watch::object::until;
 use service_tls::{Validity, set_unlimited_validity};
 
-/// The age at which earlier releases rotated a generated certificate. It is unused, and kept for compatibility.
-pub const REPLACED_AFTER: Duration = Duration::from_hours(12);
 /// A bundle has at most this many CAs. New CAs displace the oldest CAs, such as the CAs of replicas that no longer exist.
 const MAX_CAS: usize = 16;
 /// A replica moves its CA to the end of a bundle once this many CAs follow it, so that restarts of other replicas do not displace it.
@@ -41,7 +38,7 @@ const END: &str = "-----END CERTIFICATE-----";
 pub enum TlsError {
     /// A certificate cannot be generated.
     #[error("failed to generate a certificate: {0}")]
-    Make(#[from] rcgen::Error),
+    Generate(#[from] rcgen::Error),
     /// The TLS library rejects it.
     #[error("failed to load the certificate: {0}")]
     Rustls(#[from] rustls::Error),
@@ -101,7 +98,7 @@ pub fn generate(names: &[String], now: Timestamp) -> Result<Certificate, TlsErro
 ///
 /// # Errors
 /// If a file has no certificate or key, or the key does not match the certificate.
-pub fn from_pem(
+pub(crate) fn from_pem(
     certificates: &[u8],
     key: &[u8],
     name: &str,
@@ -177,7 +174,7 @@ fn bundle_with_ca(bundle: &[u8], authority: &str) -> Option<Vec<u8>> {
 ///
 /// # Errors
 /// If a request fails. The call can safely be retried.
-pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usize, kube::Error> {
+pub(crate) async fn publish(client: &Client, name: &str, authority: &str) -> Result<usize, kube::Error> {
     let mut found = 0;
     let api = Api::<MutatingWebhookConfiguration>::all(client.clone());
     if let Some(mut configuration) = api.get_opt(name).await? {
@@ -200,7 +197,7 @@ pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usi
 
 /// Waits until a webhook configuration called `name` does not trust `authority`, or is about to drop it. Never returns if the
 /// configurations cannot be watched, so callers also [`publish`] periodically.
-pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
+pub(crate) async fn until_untrusted(client: &Client, name: &str, authority: &str) {
     let mutating = until(client, name, |mut seen: MutatingWebhookConfiguration| {
         add_ca_to_bundles(
             seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle),

@@ -15,7 +15,6 @@ pub struct Ignore {
 
 /// Why text is not an [`Ignore`] rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum IgnoreError {
     /// The code is unknown.
     #[error("{0}")]

@@ -23,7 +23,6 @@ use crate::words::{counted, listed};
 
 /// Which Services to check. The default is all of them.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Scope {
     /// Only this namespace. Objects from manifests are checked regardless of their namespace.
     pub namespace: Option<String>,
@@ -42,7 +41,6 @@ pub struct Scope {
 /// The result of a check.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct CheckReport {
     /// The version of the schema: `explain.service-control-plane.io/v1`.
     pub api_version: &'static str,
@@ -64,7 +62,6 @@ pub struct CheckReport {
 
 /// A file, document or directory that was not read.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Unread {
     /// The file. For a chart or a kustomization, the one that defines it.
     pub file: String,
@@ -77,7 +74,6 @@ pub struct Unread {
 
 /// A finding and the object that it is about.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Diagnostic {
     /// The severity.
     pub severity: Severity,
@@ -209,7 +205,7 @@ impl Default for CheckReport {
 
 impl CheckReport {
     /// Adds the report for an input that was checked separately.
-    pub fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         self.services += other.services;
         self.unchecked_selectors += other.unchecked_selectors;
         self.silenced += other.silenced;

@@ -10,7 +10,6 @@ use crate::explain::fix::Fix;
 
 /// A finding that says more about an outage than the log does.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct OutageCause {
     /// The finding's code.
     pub code: &'static str,

@@ -14,10 +14,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use service_allocators::plan::Source as _;
 use service_allocators::pools::{Chooser, Kind as ValueKind, Pools, Value};
-use service_allocators::ranges::{Inventory, Objects, ReportOptions};
-use service_allocators::{
-    Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, RangeState, ServicePrefix,
-};
+use service_allocators::ranges::Objects;
+use service_allocators::{Allocations, ClusterFamilies, Family, PortLedger, RangeState, ServicePrefix};
 use service_api::crds::{Fallback, Role, ServicePool};
 use service_api::service::{ports, spec_of};
 
@@ -32,7 +30,6 @@ use crate::words::listed;
 
 /// The usage of one kind of value in a range or a ServicePool.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Usage {
     /// `ServiceCIDR`, `NodePortRange` or `ServicePool`.
     pub kind: &'static str,
@@ -59,7 +56,7 @@ pub struct Usage {
 impl Usage {
     /// The finding `RangeFull`, if no value is free.
     #[must_use]
-    pub fn finding(&self) -> Option<Finding> {
+    pub(crate) fn finding(&self) -> Option<Finding> {
         (self.free == 0).then(|| {
             let code = Code::RangeFull;
             let finding =
@@ -71,14 +68,7 @@ impl Usage {
 
 /// Returns the usage of the ranges and ServicePools in `objects`, except for those that have no allocatable values.
 #[must_use]
-pub fn usage_of(objects: &Objects, server_ports: NodePortRange, now: i64) -> Vec<Usage> {
-    let options = ReportOptions { node_ports: server_ports, ..ReportOptions::default() };
-    usage_in(objects, Inventory::new(objects, &[], &options).allocations(), now)
-}
-
-/// Like [`usage_of`], for a caller that has already found the allocated values.
-#[must_use]
-pub fn usage_in(objects: &Objects, allocations: &Allocations, now: i64) -> Vec<Usage> {
+pub fn usage_of(objects: &Objects, allocations: &Allocations, now: i64) -> Vec<Usage> {
     Capacity::new(allocations.clone(), &objects.cidrs, &objects.pools, now).usage
 }
 
@@ -94,8 +84,8 @@ pub(super) fn empty_ranges(cidrs: &[ServiceCIDR], ports: PortLedger) -> Allocati
 
 /// The reason why a cluster IP or node port cannot be allocated to a Service.
 pub(super) struct Shortage {
-    pub message: String,
-    pub fix: Fix,
+    pub(crate) message: String,
+    pub(crate) fix: Fix,
 }
 
 /// The ranges and pools of a cluster, with everything that is known to be allocated.
@@ -150,32 +140,33 @@ impl Capacity {
 
         for value in missing {
             let chosen = match value {
-                MissingValue::ClusterIp(family) => {
-                    chooser.choose_address(&self.allocations.addresses, family).ok().map(Value::Address)
-                }
+                MissingValue::ClusterIp(family) => chooser
+                    .choose_address(&self.allocations.addresses, family)
+                    .map(Value::Address)
+                    .map_err(|error| error.details),
                 MissingValue::NodePort(port) if !ports_with_node_port.insert(port.port) => continue,
                 MissingValue::NodePort(port) => chooser
-                    .choose_port_for(Some(port), &self.allocations.ports, &node_ports)
-                    .ok()
-                    .map(Value::Port),
-                MissingValue::HealthCheckNodePort => {
-                    chooser.choose_port_for(None, &self.allocations.ports, &node_ports).ok().map(Value::Port)
-                }
+                    .choose_port(Some(port), &self.allocations.ports, &node_ports)
+                    .map(Value::Port)
+                    .map_err(|error| error.details),
+                MissingValue::HealthCheckNodePort => chooser
+                    .choose_port(None, &self.allocations.ports, &node_ports)
+                    .map(Value::Port)
+                    .map_err(|error| error.details),
             };
             match chosen {
-                Some(Value::Address(_)) => {}
-                Some(Value::Port(port)) => {
+                Ok(Value::Address(_)) => {}
+                Ok(Value::Port(port)) => {
                     node_ports.insert(node_ports.partition_point(|taken| *taken < port), port);
                 }
-                // `Chooser::failure` returns a cause only if a ServicePool prevents the allocation.
-                None => {
-                    return Some(match chooser.failure() {
-                        Some(cause) => {
-                            Shortage { message: format!("Allocation fails: {cause}."), fix: Fix::EnlargePool }
-                        }
-                        None => self.shortage_in_ranges(value.kind()),
+                // The error has details only if a ServicePool prevents the allocation.
+                Err(Some(details)) => {
+                    return Some(Shortage {
+                        message: format!("Allocation fails: {details}."),
+                        fix: Fix::EnlargePool,
                     });
                 }
+                Err(None) => return Some(self.shortage_in_ranges(value.kind())),
             }
         }
         None

@@ -1,7 +1,7 @@
 //! The catalogue of findings: stable codes and their fixes. `docs/findings.md` describes each code.
 
 /// An annotation that silences findings about an object. Its value is a comma-separated list of codes.
-pub const IGNORE_ANNOTATION: &str = "service-control-plane.io/ignore";
+pub(crate) const IGNORE_ANNOTATION: &str = "service-control-plane.io/ignore";
 
 macro_rules! codes {
     ($($code:ident: $fix:literal,)*) => {

@@ -5,7 +5,7 @@ use std::fmt;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, PodCondition};
 
 use super::probe_kills::Exit;
-use super::report::{Change, EventFacts, SliceFacts, SliceState};
+use super::report::{Change, EventSummary, SliceState, SliceSummary};
 use super::wire::{EventWire, HistoryWire, PodDetailWire};
 use crate::cache::{NamedPort, label};
 use crate::keys;
@@ -14,31 +14,31 @@ use crate::objects::SliceWire;
 /// Why a pod is not ready, according to its status.
 #[derive(Debug, Default)]
 pub(super) struct PodDetail {
-    pub uid: String,
-    pub phase: String,
+    pub(crate) uid: String,
+    pub(crate) phase: String,
     /// The pod's `status.reason`, such as `NodeLost` or `Evicted`.
-    pub reason: String,
+    pub(crate) reason: String,
     /// Conditions that are not True.
-    pub unmet_conditions: Vec<PodCondition>,
+    pub(crate) unmet_conditions: Vec<PodCondition>,
     /// Readiness gates whose condition is missing or not True.
-    pub unmet_gates: Vec<String>,
+    pub(crate) unmet_gates: Vec<String>,
     /// Whether the pod has a Ready condition, with any status.
-    pub has_ready_condition: bool,
+    pub(crate) has_ready_condition: bool,
     /// Whether the condition ContainersReady is True.
-    pub has_ready_containers: bool,
+    pub(crate) has_ready_containers: bool,
     /// The state of the container that keeps the pod from being ready.
-    pub container: Option<FailingContainer>,
+    pub(crate) container: Option<FailingContainer>,
     /// The exits of containers that a probe may have caused.
-    pub exits: Vec<Exit>,
+    pub(crate) exits: Vec<Exit>,
 }
 
 #[derive(Debug)]
 pub(super) struct FailingContainer {
-    pub state: String,
+    pub(crate) state: String,
     /// The kubelet's own text, which can quote the container's command.
-    pub message: Option<String>,
+    pub(crate) message: Option<String>,
     /// Whether the container is running, but has not passed its readiness or startup probe.
-    pub fails_probe: bool,
+    pub(crate) fails_probe: bool,
 }
 
 impl fmt::Display for FailingContainer {
@@ -122,13 +122,13 @@ fn failing_container(statuses: &[ContainerStatus], is_init: bool) -> Option<Fail
 /// A slice that none of our controllers manages.
 #[derive(Debug)]
 pub(super) struct ForeignSlice {
-    pub service: String,
-    pub summary: SliceFacts,
-    pub is_labeled_headless: bool,
+    pub(crate) service: String,
+    pub(crate) summary: SliceSummary,
+    pub(crate) is_labeled_headless: bool,
     /// The address and the Node of each ready endpoint that names its Node.
-    pub ready_on_nodes: Vec<(String, String)>,
+    pub(crate) ready_on_nodes: Vec<(String, String)>,
     /// The addresses after the first one of each endpoint.
-    pub extra_addresses: Vec<String>,
+    pub(crate) extra_addresses: Vec<String>,
 }
 
 impl ForeignSlice {
@@ -140,7 +140,7 @@ impl ForeignSlice {
             format_port(name, &number, protocol)
         };
         let ready = || wire.endpoints.iter().filter(|endpoint| endpoint.conditions.ready != Some(false));
-        let summary = SliceFacts {
+        let summary = SliceSummary {
             name: wire.metadata.name.clone(),
             managed_by: label(&wire.metadata, keys::MANAGED_BY).map(ToOwned::to_owned),
             family: wire.address_type.clone(),
@@ -200,7 +200,7 @@ impl HistoryWire {
     }
 }
 
-impl From<EventWire> for EventFacts {
+impl From<EventWire> for EventSummary {
     fn from(wire: EventWire) -> Self {
         let (count, observed) = wire.series.map_or((None, None), |s| (s.count, s.last_observed_time));
         let times = [observed, wire.last_timestamp, wire.event_time, wire.first_timestamp];

@@ -9,7 +9,6 @@ use super::report::Severity;
 
 /// Something wrong with an object, or worth knowing about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Finding {
     /// The severity.
     pub severity: Severity,

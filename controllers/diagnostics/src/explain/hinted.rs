@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use super::planned::Planned;
-use super::report::{HintFacts, ZoneFacts};
+use super::report::{HintSummary, ZoneSummary};
 use crate::cache::{AddressType, Hinting, Service, Traffic};
 use crate::endpointslice::plan::hints::{self, HintOutcome};
 use crate::index::topology::Topology;
 
 /// Describes the hints for each IP family.
-pub(super) fn describe(service: &Service, planned: &Planned, topology: &Topology) -> Vec<HintFacts> {
+pub(super) fn describe(service: &Service, planned: &Planned, topology: &Topology) -> Vec<HintSummary> {
     if !service.selects_pods() {
         return Vec::new();
     }
@@ -33,7 +33,7 @@ fn describe_family(
     family: AddressType,
     planned: &Planned,
     topology: &Topology,
-) -> HintFacts {
+) -> HintSummary {
     let mut zones: BTreeMap<String, Zone> = BTreeMap::new();
     let (mut ready, mut hinted) = (0, 0);
     for endpoint in planned.desired_slices().filter(|s| s.family == family).flat_map(|s| s.endpoints.iter()) {
@@ -57,14 +57,14 @@ fn describe_family(
         zones.entry(zone.clone()).or_default();
     }
     let (given, reason, message) = outcome(service.hinting(), family, planned, ready, hinted);
-    HintFacts {
+    HintSummary {
         family: family.name().to_owned(),
         given,
         reason,
         message,
         zones: zones
             .into_iter()
-            .map(|(name, zone)| ZoneFacts {
+            .map(|(name, zone)| ZoneSummary {
                 cpu_share: shares.get(&name).copied(),
                 at_least: shares.get(&name).map(|share| hints::minimum(*share, ready)),
                 zone: name,

@@ -47,7 +47,7 @@ impl Kind {
 
     /// Returns the kind with this API group and name, or `None` if it is not one of these kinds.
     #[must_use]
-    pub fn named(group: &str, name: &str) -> Option<Self> {
+    pub(crate) fn named(group: &str, name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name && kind.group() == group)
     }
 
@@ -102,7 +102,7 @@ impl Kind {
 
     /// Describes the consequence for the diagnosis if the objects of this kind are unavailable.
     #[must_use]
-    pub const fn without(self) -> &'static str {
+    pub(crate) const fn without(self) -> &'static str {
         match self {
             Self::Service => "Services are not checked",
             Self::Pod => "selectors, target ports and readiness are not checked",

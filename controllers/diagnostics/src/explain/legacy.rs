@@ -11,7 +11,7 @@ use foldhash::HashSet;
 use super::details::format_port;
 use super::kind::Kind;
 use super::planned::{Planned, pairs};
-use super::report::{EndpointsFacts, Many, SliceState};
+use super::report::{EndpointsSummary, SliceState, TruncatedList};
 use super::snapshot::Snapshot;
 use crate::cache::{Pod, Service, SliceManager};
 use crate::endpoints::plan::{self as endpoints_plan, CAPACITY, Desired};
@@ -51,15 +51,15 @@ pub(super) fn describe(
     service: &Service,
     desired: Option<&Desired>,
     planned: Option<&Planned>,
-) -> EndpointsFacts {
+) -> EndpointsSummary {
     let cached = snapshot.index.endpoints(&service.namespace, &service.name);
     let subsets = snapshot.subsets.get(&(service.namespace.to_string(), service.name.to_string()));
     let count = |count_in: fn(&Subset) -> usize| subsets.into_iter().flatten().map(count_in).sum();
-    let mut summary = EndpointsFacts {
+    let mut summary = EndpointsSummary {
         exists: cached.is_some(),
         ready: count(|subset| subset.ready.len()),
         not_ready: count(|subset| subset.not_ready.len()),
-        ..EndpointsFacts::default()
+        ..EndpointsSummary::default()
     };
     match desired {
         Some(desired) => {
@@ -80,7 +80,7 @@ pub(super) fn describe(
 }
 
 fn describe_generated(
-    summary: &mut EndpointsFacts,
+    summary: &mut EndpointsSummary,
     service: &Service,
     desired: &Desired,
     cached: Option<&EndpointsObject>,
@@ -122,7 +122,7 @@ fn describe_generated(
 fn headless_label_difference(service: &Service, cached: &EndpointsObject) -> Option<String> {
     match (service.headless, cached.labels.get(HEADLESS).is_some()) {
         (false, true) => Some(format!("should not have the label {HEADLESS}")),
-        (true, false) if cached.is_made_here() => Some(format!("lacks the label {HEADLESS}")),
+        (true, false) if cached.is_managed() => Some(format!("lacks the label {HEADLESS}")),
         _ => None,
     }
 }
@@ -168,7 +168,7 @@ fn differences(published: &[Subset], desired: &[Subset]) -> Vec<String> {
 }
 
 fn describe_manual(
-    summary: &mut EndpointsFacts,
+    summary: &mut EndpointsSummary,
     snapshot: &Snapshot,
     service: &Service,
     cached: Option<&EndpointsObject>,
@@ -229,7 +229,7 @@ fn describe_manual(
 
 /// Records the addresses that are only in the slices, and the addresses that are only in the `Endpoints` object.
 fn compare_with_slices(
-    summary: &mut EndpointsFacts,
+    summary: &mut EndpointsSummary,
     service: &Service,
     subsets: &[Subset],
     planned: &Planned,
@@ -245,8 +245,8 @@ fn compare_with_slices(
     summary.only_in_endpoints = truncated_list(in_endpoints.difference(&in_slices));
 }
 
-fn truncated_list<'a>(all: impl Iterator<Item = &'a String> + Clone) -> Many<String> {
-    Many { count: all.clone().count(), first: all.take(MAX_LISTED).cloned().collect() }
+fn truncated_list<'a>(all: impl Iterator<Item = &'a String> + Clone) -> TruncatedList<String> {
+    TruncatedList { count: all.clone().count(), first: all.take(MAX_LISTED).cloned().collect() }
 }
 
 /// The pods that a Service selects, sorted by name.

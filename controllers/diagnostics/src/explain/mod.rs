@@ -16,7 +16,6 @@ pub mod capacity;
 pub(crate) mod claims;
 pub(crate) mod code;
 mod details;
-pub mod explanation;
 pub mod finding;
 mod findings;
 pub(crate) mod fix;
@@ -47,28 +46,25 @@ pub(crate) mod unseen;
 mod values;
 pub(crate) mod wire;
 
-pub use code::IGNORE_ANNOTATION;
 pub(crate) use findings::names::words as name_words;
 pub(crate) use findings::{Lookup, absence, health, overlaps, service_pools};
 pub use kind::Kind;
-pub use others::{of_pod, of_slice};
+pub use others::{pod, slice};
+pub use range::range;
 pub use reason::Reason;
 pub(crate) use service::diagnose;
-pub use service::{of_service, of_services};
+pub use service::{service, services};
 pub use snapshot::{Snapshot, Subject};
 pub use values::{address, cidr, node_port};
 
-pub use crate::compat::{pod, service, services, slice};
-
 /// The settings that an explanation depends on, in addition to the objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct Settings {
     /// The maximum number of endpoints in a slice.
     pub max_endpoints_per_slice: usize,
     /// The current time, in seconds since 1970.
     pub now: i64,
 }
-pub use Question as Settings;
 
 impl Default for Settings {
     fn default() -> Self {
@@ -94,6 +90,9 @@ pub fn near_names(snapshot: &Snapshot, subject: &Subject) -> Vec<String> {
         Subject::Slice { namespace, name } => near::near_names(name, snapshot.slice_names(namespace)),
         Subject::Cidr(name) => {
             near::near_names(name, snapshot.cidrs.iter().filter_map(|cidr| cidr.metadata.name.as_deref()))
+        }
+        Subject::Range { kind, name } => {
+            near::near_names(name, range::names(snapshot, *kind).iter().map(String::as_str))
         }
         Subject::Address(_) | Subject::NodePort(_) | Subject::Selected { .. } | Subject::All => Vec::new(),
     }

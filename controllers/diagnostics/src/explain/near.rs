@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use strsim::damerau_levenshtein;
 
 use super::reason::Reason;
-use super::report::{LabelDifference, Many, NearMiss};
+use super::report::{LabelDifference, NearMiss, TruncatedList};
 use crate::index::Index;
 use crate::text::{Labels, Text};
 
@@ -24,7 +24,7 @@ pub(super) fn near_misses(index: &Index, service_namespace: &str, name: &str) ->
     let service = index.service(service_namespace, name).filter(|service| !service.external_name);
     let Some(selector) = service.and_then(|service| service.selector.as_ref()) else { return Vec::new() };
     let has_pods = index.pods_of(service_namespace, name) > 0;
-    let mut groups: BTreeMap<(&str, Option<Difference>), Many<String>> = BTreeMap::new();
+    let mut groups: BTreeMap<(&str, Option<Difference>), TruncatedList<String>> = BTreeMap::new();
     for (namespace, in_namespace) in
         index.namespaces.iter().filter(|(namespace, _)| !has_pods || ***namespace == *service_namespace)
     {

@@ -13,7 +13,7 @@ use crate::objects::list;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Node {
-    pub metadata: NodeMeta,
+    pub(crate) metadata: NodeMeta,
     spec: NodeSpec,
     status: NodeStatus,
 }
@@ -21,8 +21,8 @@ pub(crate) struct Node {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeMeta {
-    pub name: String,
-    pub labels: Labels,
+    pub(crate) name: String,
+    pub(crate) labels: Labels,
 }
 
 #[derive(Debug, Default, Deserialize)]

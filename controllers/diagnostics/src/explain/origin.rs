@@ -15,7 +15,7 @@ use service_api::service::{cluster_ips, ports, spec_of};
 use super::capacity::empty_ranges;
 use super::claims;
 use super::kind::Kind;
-use super::report::{AddressFacts, LedgerFacts, Origin, PortFacts};
+use super::report::{AddressSummary, LedgerSummary, Origin, PortSummary};
 use super::snapshot::Snapshot;
 
 /// The ranges and pools of a cluster, read once.
@@ -170,7 +170,7 @@ impl<'a> Origins<'a> {
         value: Value,
         owner: Option<&Service>,
         location: &Location,
-        ledger: Option<LedgerFacts>,
+        ledger: Option<LedgerSummary>,
     ) -> Origin {
         let pool = self.pools.pool_of(value).map(ToOwned::to_owned);
         let in_pool = self.in_pool(value, owner);
@@ -194,11 +194,11 @@ impl<'a> Origins<'a> {
         Origin { band, pool, ledger, message, ..Origin::default() }
     }
 
-    fn address_record(&self, ip: IpAddr) -> Option<LedgerFacts> {
+    fn address_record(&self, ip: IpAddr) -> Option<LedgerSummary> {
         let object = self.snapshot.addresses.get(&ip)?;
         let parent = &object.spec.parent_ref;
         let key = (parent.namespace.clone().unwrap_or_default(), parent.name.clone());
-        Some(LedgerFacts {
+        Some(LedgerSummary {
             kind: Kind::IpAddress.name(),
             name: object.metadata.name.clone().unwrap_or_default(),
             holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
@@ -211,7 +211,7 @@ impl<'a> Origins<'a> {
         })
     }
 
-    fn port_record(&self, port: u16, owner: Option<&Service>) -> Option<LedgerFacts> {
+    fn port_record(&self, port: u16, owner: Option<&Service>) -> Option<LedgerSummary> {
         // A port that Services share by protocol has one object per protocol, named like `30080-udp`.
         let named = self.snapshot.node_ports.range(port.to_string()..);
         let objects = named.take_while(|(name, _)| nodeport::port_of(name) == Some(port));
@@ -224,7 +224,7 @@ impl<'a> Origins<'a> {
         })?;
         let parent = &object.spec.parent_ref;
         let key = (parent.namespace.clone(), parent.name.clone());
-        Some(LedgerFacts {
+        Some(LedgerSummary {
             kind: Kind::NodePort.name(),
             name: name.clone(),
             holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
@@ -238,7 +238,7 @@ impl<'a> Origins<'a> {
     }
 
     /// Returns a suffix for the origin's message. The suffix names the IPAddress or NodePort object that records the value's allocation.
-    fn describe_record(&self, ledger: Option<&LedgerFacts>, value: Value) -> String {
+    fn describe_record(&self, ledger: Option<&LedgerSummary>, value: Value) -> String {
         match ledger {
             Some(record) if record.agrees => {
                 let since = record.created.as_ref().map(|time| format!(" since {time}")).unwrap_or_default();
@@ -255,9 +255,9 @@ impl<'a> Origins<'a> {
     }
 
     /// The addresses of a Service.
-    pub(super) fn addresses(&self, service: &Service) -> Vec<AddressFacts> {
+    pub(super) fn addresses(&self, service: &Service) -> Vec<AddressSummary> {
         let spec = spec_of(service);
-        let describe = |address: &str, role: &'static str, origin: Origin| AddressFacts {
+        let describe = |address: &str, role: &'static str, origin: Origin| AddressSummary {
             address: address.to_owned(),
             role,
             origin,
@@ -279,10 +279,10 @@ impl<'a> Origins<'a> {
     }
 
     /// The ports of a Service, with the health check node port last.
-    pub(super) fn ports(&self, service: &Service) -> Vec<PortFacts> {
+    pub(super) fn ports(&self, service: &Service) -> Vec<PortSummary> {
         let spec = spec_of(service);
         let node_port = |number: Option<i32>| number.and_then(|n| u16::try_from(n).ok()).filter(|n| *n != 0);
-        let service_ports = ports(spec).iter().map(|port| PortFacts {
+        let service_ports = ports(spec).iter().map(|port| PortSummary {
             name: port.name.clone().unwrap_or_default(),
             port: port.port,
             protocol: port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()),
@@ -293,7 +293,7 @@ impl<'a> Origins<'a> {
             node_port: port.node_port.filter(|number| *number != 0),
             origin: node_port(port.node_port).map(|number| self.of_port(number, Some(service))),
         });
-        let health = node_port(spec.health_check_node_port).map(|number| PortFacts {
+        let health = node_port(spec.health_check_node_port).map(|number| PortSummary {
             name: "healthCheckNodePort".to_owned(),
             port: i32::from(number),
             protocol: "TCP".to_owned(),

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::code::Code;
-use super::explanation::{PodExplanation, SliceExplanation};
 use super::finding::Finding;
 use super::findings::{headless_label, health, nodes};
 use super::fix::Fix;
@@ -11,25 +10,21 @@ use super::kind::Kind;
 use super::near::{self, single_difference};
 use super::planned::{conditions_of, hints_of};
 use super::reason::Reason;
-use super::report::others::{NearService, PodFacts, PodInService, SliceEndpoint};
-use super::report::{API_VERSION, PodState, SliceFacts, SliceState};
+use super::report::others::{
+    NearService, PodExplanation, PodInService, PodSummary, SliceEndpoint, SliceExplanation,
+};
+use super::report::{API_VERSION, PodState, SliceState, SliceSummary};
 use super::service::{changes, describe_slice, events, plan, unknown};
 use super::snapshot::Snapshot;
 use super::{Settings, details, legacy, pods};
 use crate::cache::{Endpoint, Pod, Service, Slice, SliceManager};
 use crate::index::Namespace;
-use crate::target_ports;
 use crate::text::Labels;
 use crate::verdict::EndpointRules;
 
 /// Explains a pod, if it exists.
 #[must_use]
-pub fn of_pod(
-    snapshot: &Snapshot,
-    namespace: &str,
-    name: &str,
-    settings: &Settings,
-) -> Option<PodExplanation> {
+pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, settings: &Settings) -> Option<PodExplanation> {
     let in_namespace = snapshot.index.namespace(namespace)?;
     let (pod, labels) = in_namespace.pods.get(name)?;
     let mut services: Vec<&Arc<Service>> = in_namespace.services.values().collect();
@@ -64,8 +59,8 @@ fn near_service(service: &Service, labels: &Labels) -> Option<NearService> {
     Some(NearService { service: service.name.to_string(), message, label })
 }
 
-fn describe_pod(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
-    PodFacts {
+fn describe_pod(namespace: &str, pod: &Pod, labels: &Labels) -> PodSummary {
+    PodSummary {
         namespace: namespace.to_owned(),
         name: pod.name.to_string(),
         labels: labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
@@ -124,21 +119,21 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[Pod
 fn has_every_port(snapshot: &Snapshot, namespace: &str, name: &str) -> bool {
     snapshot.index.service(namespace, name).is_some_and(|service| {
         service.ports.iter().all(|port| {
-            snapshot.selected_pods(service).any(|pod| target_ports::number(port, &pod.named_ports).is_some())
+            snapshot.selected_pods(service).any(|pod| port.target_number(&pod.named_ports).is_some())
         })
     })
 }
 
 /// Explains a slice, if it exists.
 #[must_use]
-pub fn of_slice(
+pub fn slice(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,
     settings: &Settings,
 ) -> Option<SliceExplanation> {
     let in_namespace = snapshot.index.namespace(namespace);
-    let managed = snapshot.index.home_of(namespace, name).and_then(|(manager, service)| {
+    let managed = snapshot.index.owner_of(namespace, name).and_then(|(manager, service)| {
         let slices = in_namespace?.slices_of(manager, &service);
         Some((manager, slices.iter().find(|slice| &*slice.name == name)?))
     });
@@ -165,7 +160,7 @@ pub fn of_slice(
 }
 
 /// The slice's summary, the name of its Service, its endpoints and its findings.
-type SliceExplanationParts = (SliceFacts, String, Vec<SliceEndpoint>, Vec<Finding>);
+type SliceExplanationParts = (SliceSummary, String, Vec<SliceEndpoint>, Vec<Finding>);
 
 fn explain_managed_slice(
     snapshot: &Snapshot,
@@ -175,7 +170,7 @@ fn explain_managed_slice(
     settings: &Settings,
 ) -> SliceExplanationParts {
     let name = slice.service().map(ToString::to_string).unwrap_or_default();
-    let mut summary = SliceFacts { state: SliceState::Right, ..describe_slice(slice) };
+    let mut summary = SliceSummary { state: SliceState::Right, ..describe_slice(slice) };
     let mut findings = Vec::from_iter(nodes::of_slice(snapshot, slice));
     let service = in_namespace.services.get(name.as_str());
     let Some(service) = service else {

@@ -20,8 +20,8 @@ use crate::words::counted;
 /// A slice before and after the writes of a plan. At least one of the two is set.
 #[derive(Clone, Debug)]
 pub(crate) struct Pair {
-    pub old: Option<Arc<Slice>>,
-    pub new: Option<Arc<Slice>>,
+    pub(crate) old: Option<Arc<Slice>>,
+    pub(crate) new: Option<Arc<Slice>>,
 }
 
 impl Pair {
@@ -119,8 +119,8 @@ pub(super) fn hints_of(endpoint: &Endpoint) -> Option<EndpointHints> {
 /// All controller-managed slices of a Service, before and after the planned writes.
 #[derive(Debug)]
 pub(crate) struct Planned {
-    pub pairs: Vec<Pair>,
-    pub plan: SlicePlan,
+    pub(crate) pairs: Vec<Pair>,
+    pub(crate) plan: SlicePlan,
 }
 
 impl Planned {
@@ -138,6 +138,7 @@ impl Planned {
             let rules = EndpointRules::new(index, service);
             let inputs = Inputs {
                 service,
+                rules: &rules,
                 slices: &live,
                 nodes: &index.nodes,
                 topology: &index.topology_for(&rules),
@@ -147,11 +148,11 @@ impl Planned {
             let pods =
                 in_namespace.into_iter().flat_map(|in_namespace| in_namespace.pods.pods_of(&service.name));
             let pods: Vec<&Pod> = pods.map(|pod| &**pod).collect();
-            plan::with_rules(&inputs, &rules, &Scope::All(pods)).unwrap_or_default()
+            plan::plan(&inputs, &Scope::All(pods)).unwrap_or_default()
         } else {
             let mirror = in_namespace
                 .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Mirrors, &service.name));
-            plan::without_selector_in(index, service, slices, mirror)
+            plan::without_selector(index, service, slices, mirror)
         };
         Self { pairs: pairs(slices, &plan.writes), plan }
     }
@@ -229,8 +230,8 @@ type ByPod<'a> = HashMap<(AddressType, &'a str), (&'a Slice, &'a Endpoint)>;
 /// Maps an IP family and a pod name to the pod's slice and endpoint, both before and after the planned writes.
 #[derive(Debug, Default)]
 pub(crate) struct Placements<'a> {
-    pub current: ByPod<'a>,
-    pub desired: ByPod<'a>,
+    pub(crate) current: ByPod<'a>,
+    pub(crate) desired: ByPod<'a>,
 }
 
 impl Placements<'_> {

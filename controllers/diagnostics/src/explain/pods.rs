@@ -200,7 +200,7 @@ fn not_ready_reason(detail: Option<&PodDetail>) -> Reason {
 
 /// The named target ports that a pod lacks, as `name/protocol`.
 fn missing_ports(service: &Service, pod: &Pod) -> Vec<String> {
-    let missing = service.ports.iter().filter(|port| target_ports::number(port, &pod.named_ports).is_none());
+    let missing = service.ports.iter().filter(|port| port.target_number(&pod.named_ports).is_none());
     missing
         .filter_map(|port| match &port.target {
             TargetPort::Name(name) => Some(format!("{name}/{}", port.protocol.name())),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use service_api::service::{externally_accessible, spec_of};
 
 use super::planned::Planned;
-use super::report::{Many, PolicyFacts};
+use super::report::{PolicySummary, TruncatedList};
 use super::snapshot::Snapshot;
 use crate::cache::{Endpoint, Service};
 use crate::text::Text;
@@ -22,7 +22,7 @@ pub(super) fn describe(
     service: &Service,
     planned: &Planned,
     use_stored_slices: bool,
-) -> Vec<PolicyFacts> {
+) -> Vec<PolicySummary> {
     let key = (service.namespace.to_string(), service.name.to_string());
     let Some(object) = snapshot.services.get(&key).filter(|_| service.selects_pods() && !service.headless)
     else {
@@ -54,10 +54,10 @@ pub(super) fn describe(
             } else {
                 format!("{policy} is Local: traffic {traffic} is dropped on {count} of {} nodes", all.len())
             };
-            PolicyFacts {
+            PolicySummary {
                 policy,
                 nodes_with_endpoints: used.len(),
-                nodes_that_drop: Many {
+                nodes_that_drop: TruncatedList {
                     count,
                     first: dropping.into_iter().take(MAX_NAMED).map(ToString::to_string).collect(),
                 },

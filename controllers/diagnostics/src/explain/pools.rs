@@ -42,7 +42,6 @@ pub struct PoolObjects {
 
 /// The usage and faults of one pool.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct PoolReport {
     /// `LoadBalancerPool` or `IPAddressPool`.
     pub kind: String,
@@ -96,7 +95,7 @@ impl PoolObjects {
 
     /// Whether there is no pool.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.load_balancer_pools.is_empty() && self.metallb.is_empty()
     }
 
@@ -136,16 +135,10 @@ impl PoolObjects {
         exclusions
     }
 
-    /// Reports the usage and faults of every pool, in order of precedence.
+    /// Reports the usage and faults of every pool, in order of precedence. The labels of `namespaces` are needed to choose pools for
+    /// Services that exist only as manifests.
     #[must_use]
-    pub fn report(&self, cidrs: &[ServiceCIDR], services: &[Service], now: i64) -> Vec<PoolReport> {
-        self.report_in(cidrs, services, &[], now)
-    }
-
-    /// Like [`Self::report`], but also takes the Namespaces. Their labels are needed to choose pools for Services that exist only as
-    /// manifests.
-    #[must_use]
-    pub fn report_in(
+    pub fn report(
         &self,
         cidrs: &[ServiceCIDR],
         services: &[Service],

@@ -7,7 +7,7 @@
 use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition};
 use k8s_openapi::jiff::Timestamp;
 
-use super::report::EventFacts;
+use super::report::EventSummary;
 use super::wire::{InvolvedWire, PodSpecDetail, ProbeWire};
 
 /// The usual exit codes of a killed container: a graceful shutdown, a Go program without a signal handler, SIGKILL and SIGTERM.
@@ -48,8 +48,8 @@ impl Probe {
 /// An Event about a failed liveness or startup probe.
 #[derive(Clone, Debug)]
 pub(super) struct ProbeFailure {
-    pub probe: Probe,
-    pub message: String,
+    pub(crate) probe: Probe,
+    pub(crate) message: String,
     /// Whether the kubelet states that it kills the container for this probe.
     is_kill: bool,
     /// The time of the last occurrence, in seconds since the Unix epoch.
@@ -61,7 +61,7 @@ pub(super) struct ProbeFailure {
 }
 
 impl ProbeFailure {
-    pub(super) fn read(object: &InvolvedWire, event: &EventFacts) -> Option<Self> {
+    pub(super) fn read(object: &InvolvedWire, event: &EventSummary) -> Option<Self> {
         let message = event.message.trim_start_matches("(combined from similar events): ");
         let is_kill = event.reason == "Killing";
         let probe = [Probe::Liveness, Probe::Startup].into_iter().find(|probe| {

@@ -24,7 +24,6 @@ pub const USAGE_KINDS: [Kind; 6] = [
 /// The usage of a NodePortRange or a ServicePool.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RangeExplanation {
     /// The version of the schema: `explain.service-control-plane.io/v1`.
     pub api_version: &'static str,
@@ -40,13 +39,8 @@ pub struct RangeExplanation {
     pub unknown: Vec<Unknown>,
 }
 
-/// The NodePortRange or ServicePool names that resemble `name`, the closest first.
-#[must_use]
-pub fn similar_names(snapshot: &Snapshot, kind: Kind, name: &str) -> Vec<String> {
-    super::near::near_names(name, names(snapshot, kind).iter().map(String::as_str))
-}
-
-fn names(snapshot: &Snapshot, kind: Kind) -> Vec<String> {
+/// The names of all NodePortRanges or ServicePools.
+pub(super) fn names(snapshot: &Snapshot, kind: Kind) -> Vec<String> {
     if kind == Kind::ServicePool {
         snapshot.pools.iter().filter_map(|pool| pool.metadata.name.clone()).collect()
     } else {
@@ -56,12 +50,7 @@ fn names(snapshot: &Snapshot, kind: Kind) -> Vec<String> {
 
 /// Explains a NodePortRange or a ServicePool, if it exists. The API server's own range has the name `kubernetes`.
 #[must_use]
-pub fn of_range(
-    snapshot: &Snapshot,
-    kind: Kind,
-    name: &str,
-    settings: &Settings,
-) -> Option<RangeExplanation> {
+pub fn range(snapshot: &Snapshot, kind: Kind, name: &str, settings: &Settings) -> Option<RangeExplanation> {
     let name = names(snapshot, kind).into_iter().find(|candidate| candidate == name)?;
     let lookup = Lookup::new(snapshot, settings.now, false);
     let mut usage = lookup.capacity().usage.clone();

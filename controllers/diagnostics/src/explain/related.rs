@@ -25,8 +25,8 @@ pub(crate) type Key = (String, String);
 /// An object of any kind.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ObjectId {
-    pub kind: String,
-    pub key: Key,
+    pub(crate) kind: String,
+    pub(crate) key: Key,
 }
 
 impl ObjectId {
@@ -49,58 +49,58 @@ impl ObjectId {
 #[derive(Debug, Default)]
 pub(crate) struct Source {
     /// The path of the file. Empty for an object from an API server.
-    pub file: Text,
-    pub line: usize,
+    pub(crate) file: Text,
+    pub(crate) line: usize,
     /// The lines of the fields that findings point to.
-    pub fields: Vec<(&'static str, usize)>,
-    pub ignored: String,
+    pub(crate) fields: Vec<(&'static str, usize)>,
+    pub(crate) ignored: String,
     /// Whether the object's namespace is a guess, because its manifest specifies none.
-    pub assumes_namespace: bool,
+    pub(crate) assumes_namespace: bool,
 }
 
 /// The pod template of a workload.
 #[derive(Debug)]
 pub(crate) struct Template {
-    pub uid: Option<String>,
-    pub labels: Labels,
-    pub selector: Option<Selector>,
-    pub ports: Vec<NamedPort>,
-    pub replicas: Option<usize>,
+    pub(crate) uid: Option<String>,
+    pub(crate) labels: Labels,
+    pub(crate) selector: Option<Selector>,
+    pub(crate) ports: Vec<NamedPort>,
+    pub(crate) replicas: Option<usize>,
     /// The message of a `ReplicaFailure` condition.
-    pub failure: Option<String>,
+    pub(crate) failure: Option<String>,
     /// Whether the workload comes from a cluster or a dump, rather than from a manifest.
-    pub stored: bool,
+    pub(crate) stored: bool,
     /// Whether an update stops all pods first.
-    pub recreates: bool,
+    pub(crate) recreates: bool,
 }
 
 /// A reference to a Service: the backend of a route or a webhook, or a StatefulSet's `serviceName`.
 #[derive(Debug)]
 pub(crate) struct Reference {
-    pub service: Key,
-    pub port: Option<IntOrText>,
+    pub(crate) service: Key,
+    pub(crate) port: Option<IntOrText>,
     /// Whether the backend is expected to speak TLS, if that is known.
-    pub tls: Option<bool>,
+    pub(crate) tls: Option<bool>,
 }
 
 /// A ServiceMonitor of the Prometheus operator.
 #[derive(Debug)]
 pub(crate) struct Monitor {
-    pub selector: Selector,
-    pub description: String,
+    pub(crate) selector: Selector,
+    pub(crate) description: String,
     /// The namespaces in which the monitor selects Services. The empty name stands for all namespaces.
-    pub namespaces: Vec<String>,
+    pub(crate) namespaces: Vec<String>,
     /// Names of Service ports.
-    pub ports: Vec<String>,
+    pub(crate) ports: Vec<String>,
     /// Names of container ports.
-    pub target_ports: Vec<String>,
+    pub(crate) target_ports: Vec<String>,
 }
 
 /// An ingress or egress rule. An empty list of ports or peers allows all ports or all peers.
 #[derive(Debug)]
 pub(crate) struct Rule {
-    pub ports: Vec<NetworkPolicyPort>,
-    pub peers: Vec<Peer>,
+    pub(crate) ports: Vec<NetworkPolicyPort>,
+    pub(crate) peers: Vec<Peer>,
 }
 
 impl Rule {
@@ -112,106 +112,106 @@ impl Rule {
 /// A peer in a NetworkPolicy rule. An IP block has neither selector.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    pub pods: Option<Selector>,
-    pub namespaces: Option<Selector>,
-    pub description: String,
+    pub(crate) pods: Option<Selector>,
+    pub(crate) namespaces: Option<Selector>,
+    pub(crate) description: String,
 }
 
 /// A NetworkPolicy, with rules for each direction in which it isolates pods.
 #[derive(Debug)]
 pub(crate) struct Policy {
-    pub selector: Selector,
+    pub(crate) selector: Selector,
     /// One label that every selected pod has, for indexing.
-    pub label: Option<(String, String)>,
-    pub ingress: Option<Vec<Rule>>,
-    pub egress: Option<Vec<Rule>>,
+    pub(crate) label: Option<(String, String)>,
+    pub(crate) ingress: Option<Vec<Rule>>,
+    pub(crate) egress: Option<Vec<Rule>>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Related {
     /// All container ports of each pod that has an unnamed port, by namespace and pod name.
-    pub ports: HashMap<(Text, Text), Arc<[NamedPort]>>,
+    pub(crate) ports: HashMap<(Text, Text), Arc<[NamedPort]>>,
     /// The listeners, probes and client settings that were inferred from each pod's spec, by namespace and pod name.
-    pub profiles: HashMap<(Text, Text), Arc<Profile>>,
+    pub(crate) profiles: HashMap<(Text, Text), Arc<Profile>>,
     /// The namespace and name of one pod for each distinct entry of `profiles`. The replicas of a workload share an entry.
-    pub first_replicas: Vec<(Text, Text)>,
+    pub(crate) first_replicas: Vec<(Text, Text)>,
     /// The restart counts of ready pods that restart often, by namespace and name.
-    pub restarts: HashMap<(Text, Text), usize>,
-    pub config_maps: ConfigMaps,
+    pub(crate) restarts: HashMap<(Text, Text), usize>,
+    pub(crate) config_maps: ConfigMaps,
     /// The names and pod labels of Helm hooks other than tests, by namespace.
-    pub hooks: HashMap<String, Vec<(String, Labels)>>,
-    pub monitors: BTreeMap<ObjectId, Monitor>,
+    pub(crate) hooks: HashMap<String, Vec<(String, Labels)>>,
+    pub(crate) monitors: BTreeMap<ObjectId, Monitor>,
     /// The namespace and name of each Endpoints manifest.
-    pub manual_endpoints: BTreeSet<Key>,
+    pub(crate) manual_endpoints: BTreeSet<Key>,
     /// The Endpoints and EndpointSlice manifests, by namespace. Each entry has the manifest's `Kind name` and the name of its Service.
-    pub manual_backends: HashMap<String, Vec<(String, String)>>,
+    pub(crate) manual_backends: HashMap<String, Vec<(String, String)>>,
     /// The pods that do not exist yet but are predicted from a manifest. The value is the kind and name of that manifest.
-    pub predicted_pods: HashMap<(Text, Text), Text>,
+    pub(crate) predicted_pods: HashMap<(Text, Text), Text>,
     /// Whether the input has a workload or Pod manifest. A workload with no replicas counts too.
-    pub has_templates: bool,
+    pub(crate) has_templates: bool,
     /// Whether the Nodes are made up for the predicted pods, rather than read from the input.
-    pub predicted_nodes: bool,
+    pub(crate) predicted_nodes: bool,
     /// Example cluster IPs and node ports, used in place of the values that the API server would choose at random.
-    pub example_values: HashSet<Value>,
+    pub(crate) example_values: HashSet<Value>,
     /// Services that are defined by a manifest, or whose pods are changed by a manifest.
-    pub changed: BTreeSet<Key>,
+    pub(crate) changed: BTreeSet<Key>,
     /// Services that exist only as manifests.
-    pub created: BTreeSet<Key>,
+    pub(crate) created: BTreeSet<Key>,
     /// Services that have an earlier definition with a different selector. The earlier definition is not checked.
-    pub redefined: BTreeSet<Key>,
+    pub(crate) redefined: BTreeSet<Key>,
     /// The subset of `created` that the API server would reject.
-    pub rejected: BTreeSet<Key>,
+    pub(crate) rejected: BTreeSet<Key>,
     /// Findings made while reading and applying manifests. A finding has a line number if it points to a line other than the object's first
     /// line.
-    pub findings: BTreeMap<ObjectId, Vec<(Finding, Option<usize>)>>,
-    pub sources: HashMap<ObjectId, Source>,
-    pub templates: BTreeMap<ObjectId, Template>,
-    pub references: BTreeMap<ObjectId, Vec<Reference>>,
-    pub policies: BTreeMap<Key, Policy>,
-    pub namespace_labels: HashMap<String, BTreeMap<String, String>>,
-    pub operators: Operators,
-    pub pools: PoolObjects,
+    pub(crate) findings: BTreeMap<ObjectId, Vec<(Finding, Option<usize>)>>,
+    pub(crate) sources: HashMap<ObjectId, Source>,
+    pub(crate) templates: BTreeMap<ObjectId, Template>,
+    pub(crate) references: BTreeMap<ObjectId, Vec<Reference>>,
+    pub(crate) policies: BTreeMap<Key, Policy>,
+    pub(crate) namespace_labels: HashMap<String, BTreeMap<String, String>>,
+    pub(crate) operators: Operators,
+    pub(crate) pools: PoolObjects,
     /// The objects in `pools`, by `Kind name`.
-    pub pool_ids: HashMap<String, ObjectId>,
+    pub(crate) pool_ids: HashMap<String, ObjectId>,
     /// The findings for the pool objects that cannot be decoded.
-    pub pool_errors: BTreeMap<ObjectId, Finding>,
+    pub(crate) pool_errors: BTreeMap<ObjectId, Finding>,
     /// Whether a manifest defines a load balancer pool or an advertisement.
-    pub has_pool_manifests: bool,
+    pub(crate) has_pool_manifests: bool,
     /// Workloads that are scaled by another resource, such as an Argo Rollout or a KEDA ScaledObject.
-    pub scaled_by_others: HashSet<ObjectId>,
+    pub(crate) scaled_by_others: HashSet<ObjectId>,
     /// Namespaces that enable sidecar injection for their pods.
-    pub injected_namespaces: HashSet<String>,
+    pub(crate) injected_namespaces: HashSet<String>,
     /// The kind and name of a policy that is specific to a network plugin, by namespace. The empty namespace stands for all namespaces.
-    pub other_policies: HashMap<String, String>,
+    pub(crate) other_policies: HashMap<String, String>,
     /// The namespaces and selectors of the existing NetworkPolicies that are replaced by manifests.
-    pub replaced_policies: Vec<(String, Selector)>,
+    pub(crate) replaced_policies: Vec<(String, Selector)>,
     /// Workload manifests that run `kubectl label`, by namespace and as `Kind name`.
-    pub self_labeling: HashSet<(String, String)>,
+    pub(crate) self_labeling: HashSet<(String, String)>,
     /// The API server's `--service-node-port-range`, if the user gave it.
-    pub node_ports: Option<NodePortRange>,
+    pub(crate) node_ports: Option<NodePortRange>,
     /// Related kinds that could not be listed, and why.
-    pub unreadable: Vec<(&'static str, String)>,
+    pub(crate) unreadable: Vec<(&'static str, String)>,
     /// Whether a manifest defines a ServicePool or a NodePortRange.
-    pub has_allocation_policy_manifests: bool,
+    pub(crate) has_allocation_policy_manifests: bool,
     /// Whether the cluster is known to have no pod of the announcer, the node agent that announces load balancer addresses.
-    pub lacks_announcers: bool,
+    pub(crate) lacks_announcers: bool,
     /// One of the input paths that were not read.
-    pub unread: Option<String>,
+    pub(crate) unread: Option<String>,
     /// For each folder with unparsable manifests, the path of one such manifest.
-    pub unparsable_by_folder: HashMap<PathBuf, String>,
-    pub view: View,
+    pub(crate) unparsable_by_folder: HashMap<PathBuf, String>,
+    pub(crate) view: View,
 }
 
 /// A repository of manifests may be checked as several snapshots. A `View` describes how one snapshot relates to the others.
 #[derive(Debug, Default)]
 pub(crate) struct View {
     /// The files whose objects are checked in another snapshot, and are here only as the targets of references.
-    pub context: HashSet<String>,
+    pub(crate) context: HashSet<String>,
     /// The objects that are ambiguous targets of a reference. Each has several definitions that are equally near to the referring object
     /// in the folder tree.
-    pub ambiguous: HashSet<ObjectId>,
+    pub(crate) ambiguous: HashSet<ObjectId>,
     /// Whether another snapshot checks the same objects. The objects are then counted only in that other snapshot.
-    pub is_repeat: bool,
+    pub(crate) is_repeat: bool,
 }
 
 impl Related {

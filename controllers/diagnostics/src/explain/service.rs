@@ -3,13 +3,13 @@
 use service_api::labels::Selector;
 
 use super::code::is_ignored;
-use super::explanation::ServiceExplanation;
 use super::findings::Lookup;
 use super::kind::Kind;
 use super::planned::{Placements, Planned};
 use super::related::{Key, ObjectId};
 use super::report::{
-    API_VERSION, Change, EventFacts, ServiceFacts, Severity, SliceFacts, SliceState, Unknown,
+    API_VERSION, Change, EventSummary, ServiceExplanation, ServiceSummary, Severity, SliceState,
+    SliceSummary, Unknown,
 };
 use super::snapshot::Snapshot;
 use super::unseen::Unseen;
@@ -19,14 +19,14 @@ use crate::cache::{Hinting, Service, Slice, SliceManager};
 use crate::keys;
 use crate::verdict::EndpointRules;
 
-/// `of_services` looks for nearly selected pods for at most this many Services, because each search scans all pods.
+/// [`services`] looks for nearly selected pods for at most this many Services, because each search scans all pods.
 const MAX_SEARCHES: usize = 50;
 /// The maximum number of changes, and of Events, that are shown.
 const MAX_SHOWN: usize = 20;
 
 /// Explains a Service, if it exists.
 #[must_use]
-pub fn of_service(
+pub fn service(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,
@@ -40,7 +40,7 @@ pub fn of_service(
 
 /// Explains every Service in the snapshot whose labels match `selector`.
 #[must_use]
-pub fn of_services(snapshot: &Snapshot, selector: &Selector, settings: &Settings) -> Vec<ServiceExplanation> {
+pub fn services(snapshot: &Snapshot, selector: &Selector, settings: &Settings) -> Vec<ServiceExplanation> {
     let lookup = Lookup::new(snapshot, settings.now, false);
     let matching = snapshot
         .services
@@ -165,10 +165,10 @@ pub(super) fn plan(snapshot: &Snapshot, service: &Service, settings: &Settings) 
         .accepting_old_slices()
 }
 
-fn describe_service(service: &Service, object: &k8s_openapi::api::core::v1::Service) -> ServiceFacts {
+fn describe_service(service: &Service, object: &k8s_openapi::api::core::v1::Service) -> ServiceSummary {
     let spec = service_api::service::spec_of(object);
     let selector = service.selector.iter().flat_map(crate::text::Labels::iter);
-    ServiceFacts {
+    ServiceSummary {
         namespace: service.namespace.to_string(),
         name: service.name.to_string(),
         r#type: spec.type_.clone().unwrap_or_else(|| "ClusterIP".to_owned()),
@@ -188,22 +188,23 @@ fn describe_service(service: &Service, object: &k8s_openapi::api::core::v1::Serv
     }
 }
 
-fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: usize) -> Vec<SliceFacts> {
+fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: usize) -> Vec<SliceSummary> {
     if !snapshot.knows(Kind::EndpointSlice) {
         return Vec::new();
     }
-    let mut summary: Vec<SliceFacts> = planned
+    let mut summary: Vec<SliceSummary> = planned
         .pairs
         .iter()
         .filter_map(|pair| {
             let slice = pair.old.as_deref().or(pair.new.as_deref())?;
             let (state, change) = (pair.state(), pair.change());
-            Some(SliceFacts { state, change, capacity: Some(capacity), ..describe_slice(slice) })
+            Some(SliceSummary { state, change, capacity: Some(capacity), ..describe_slice(slice) })
         })
         .collect();
     if let Some(in_namespace) = snapshot.index.namespace(&service.namespace) {
         let mirrors = in_namespace.slices_of(SliceManager::Mirrors, &service.name).iter();
-        summary.extend(mirrors.map(|slice| SliceFacts { state: SliceState::Right, ..describe_slice(slice) }));
+        summary
+            .extend(mirrors.map(|slice| SliceSummary { state: SliceState::Right, ..describe_slice(slice) }));
     }
     let key = (service.namespace.to_string(), service.name.to_string());
     for name in snapshot.foreign_by_service.get(&key).into_iter().flatten() {
@@ -215,12 +216,12 @@ fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: u
 }
 
 /// The current state of a slice.
-pub(super) fn describe_slice(slice: &Slice) -> SliceFacts {
+pub(super) fn describe_slice(slice: &Slice) -> SliceSummary {
     let ports = slice.ports.iter().map(|port| {
         let number = port.port.map_or("*".to_owned(), |number| number.to_string());
         super::details::format_port(&port.name, &number, port.protocol.name())
     });
-    SliceFacts {
+    SliceSummary {
         name: match &slice.generate_name {
             Some(prefix) if slice.name.is_empty() => format!("{prefix}*"),
             _ => slice.name.to_string(),
@@ -257,7 +258,7 @@ fn histories<'a>(
 }
 
 /// The Events of an object, the latest first.
-pub(super) fn events(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<EventFacts> {
+pub(super) fn events(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<EventSummary> {
     let mut events = snapshot.events_of(&(namespace.to_owned(), name.to_owned()));
     events.sort_by(|a, b| b.time.cmp(&a.time));
     events.truncate(MAX_SHOWN);

@@ -3,10 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use super::explanation::ServiceExplanation;
-use super::report::Unknown;
+use super::report::{ServiceExplanation, Unknown};
 use super::snapshot::Snapshot;
-use crate::target_ports;
 use crate::words::listed;
 
 /// Collects the possible causes for each Service that is passed to `add`. The causes depend mainly on the Service's type.
@@ -136,8 +134,8 @@ fn is_known_to_listen(snapshot: &Snapshot, explanation: &ServiceExplanation) -> 
             let profile =
                 snapshot.profile_of(&service.namespace, pod).filter(|profile| !profile.host_network);
             service.ports.iter().all(|port| {
-                let target = target_ports::number(port, &pod.named_ports)
-                    .and_then(|target| u16::try_from(target).ok());
+                let target =
+                    port.target_number(&pod.named_ports).and_then(|target| u16::try_from(target).ok());
                 profile.zip(target).is_some_and(|(profile, target)| {
                     profile.containers.iter().any(|container| container.probes_port(target))
                 })

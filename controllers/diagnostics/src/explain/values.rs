@@ -20,9 +20,9 @@ use super::findings::balancers::Balancers;
 use super::kind::Kind;
 use super::origin::Origins;
 use super::report::others::{
-    AddressExplanation, CidrExplanation, CidrPart, Holding, NodePortExplanation, PORT_RANGE,
+    AddressExplanation, AllocationState, CidrExplanation, CidrPart, NodePortExplanation, PORT_RANGE,
 };
-use super::report::{API_VERSION, LedgerFacts, Many, Origin, Unknown};
+use super::report::{API_VERSION, LedgerSummary, Origin, TruncatedList, Unknown};
 use super::service::{changes, events, unknown};
 use super::snapshot::Snapshot;
 use crate::servicecidr::plan::{self, GRACE, Hold, Range};
@@ -64,43 +64,51 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         });
     let usable = origin.band.is_some();
     let mut unknown = unknown(snapshot, "", &ip.to_string());
-    let is_unused = state == Holding::Free && pods.is_empty() && snapshot.knows(Kind::Service);
+    let is_unused = state == AllocationState::Free && pods.is_empty() && snapshot.knows(Kind::Service);
     let mut verdict = match state {
-        Holding::Free if !pods.is_empty() => (
-            Holding::Pod,
+        AllocationState::Free if !pods.is_empty() => (
+            AllocationState::Pod,
             format!("the address of pod {}; {}", pods.join(", "), origin.message),
             "It is freed when the pod is deleted. `explain pod` lists the pod's Services.".to_owned(),
         ),
-        Holding::Free if !snapshot.listed_in.is_empty() => {
+        AllocationState::Free if !snapshot.listed_in.is_empty() => {
             let listings = snapshot
                 .listed_in
                 .iter()
                 .map(|((namespace, name), object)| format!("{object} of Service {namespace}/{name}"));
             let advice = "A backend has this address, so do not use it for a Service.";
-            (Holding::Unavailable, format!("an endpoint in {}", listed(listings)), advice.to_owned())
+            (AllocationState::Unavailable, format!("an endpoint in {}", listed(listings)), advice.to_owned())
         }
-        Holding::Free if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
-        Holding::Free if !usable && let Some(description) = other_use(snapshot, ip) => {
+        AllocationState::Free if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
+        AllocationState::Free if !usable && let Some(description) = other_use(snapshot, ip) => {
             unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
-            (Holding::Unavailable, description, "It is not for use as a cluster IP.".to_owned())
+            (AllocationState::Unavailable, description, "It is not for use as a cluster IP.".to_owned())
         }
-        Holding::Free
+        AllocationState::Free
             if (usable || !snapshot.knows(Kind::ServiceCidr))
                 && let Some(verdict) = pool_restriction(snapshot, &origins, &origin, Value::Address(ip)) =>
         {
             verdict
         }
-        Holding::Free if !snapshot.knows(Kind::ServiceCidr) => inconclusive(snapshot, Kind::ServiceCidr),
-        Holding::Free if !usable => {
-            let advice = "Choose another address. `ranges` lists the ServiceCIDRs.";
-            (Holding::Unavailable, format!("cannot be allocated: {}", origin.message), advice.to_owned())
+        AllocationState::Free if !snapshot.knows(Kind::ServiceCidr) => {
+            inconclusive(snapshot, Kind::ServiceCidr)
         }
-        Holding::Free => (state, message, "This address is free. Request it with spec.clusterIP.".to_owned()),
+        AllocationState::Free if !usable => {
+            let advice = "Choose another address. `ranges` lists the ServiceCIDRs.";
+            (
+                AllocationState::Unavailable,
+                format!("cannot be allocated: {}", origin.message),
+                advice.to_owned(),
+            )
+        }
+        AllocationState::Free => {
+            (state, message, "This address is free. Request it with spec.clusterIP.".to_owned())
+        }
         _ => (state, message, how_to_free),
     };
     if is_unused
         && let Some((message, pool_verdict)) = load_balancer_pool_verdict(snapshot, ip)
-        && (pool_verdict.0 != Holding::Free || snapshot.listed_in.is_empty())
+        && (pool_verdict.0 != AllocationState::Free || snapshot.listed_in.is_empty())
     {
         origin = Origin { message, ..Origin::default() };
         verdict = pool_verdict;
@@ -150,11 +158,11 @@ fn pool_restriction(
     origins: &Origins<'_>,
     origin: &Origin,
     value: Value,
-) -> Option<(Holding, String, String)> {
+) -> Option<(AllocationState, String, String)> {
     let unavailable = |why: String, owner: Option<&ServiceKey>, remedy: &str| {
         let advice = owner.map_or_else(|| "No Service".to_owned(), |owner| format!("Only Service {owner}"));
         Some((
-            Holding::Unavailable,
+            AllocationState::Unavailable,
             format!("{why}; {}", origin.message),
             format!("{advice} can request it now.{remedy}"),
         ))
@@ -176,7 +184,7 @@ fn pool_restriction(
         snapshot.pools.iter().find(|pool| origin.pool.is_some() && pool.metadata.name == origin.pool)?;
     let name = origin.pool.as_deref().filter(|_| pool.spec.exclusive)?;
     Some((
-        Holding::Free,
+        AllocationState::Free,
         format!("not used by any Service; {}", origin.message),
         format!("ServicePool {name} is exclusive, so only the Services that it selects can request it."),
     ))
@@ -186,7 +194,7 @@ fn pool_restriction(
 fn load_balancer_pool_verdict(
     snapshot: &Snapshot,
     ip: IpAddr,
-) -> Option<(String, (Holding, String, String))> {
+) -> Option<(String, (AllocationState, String, String))> {
     let balancers = Balancers::new(snapshot, snapshot.now);
     let holders: Vec<_> = snapshot
         .services
@@ -196,9 +204,9 @@ fn load_balancer_pool_verdict(
     let Some((_, holder)) = holders.first() else {
         let origin = format!("in {}", balancers.pool_of(ip)?);
         let verdict = match balancers.why_unassignable(ip) {
-            Some(why) => (Holding::Unavailable, format!("cannot be assigned: {why}"), "Choose another address.".to_owned()),
+            Some(why) => (AllocationState::Unavailable, format!("cannot be assigned: {why}"), "Choose another address.".to_owned()),
             None => (
-                Holding::Free,
+                AllocationState::Free,
                 format!("not used by any Service; {origin}"),
                 "This address is free. Request it with the annotation service-control-plane.io/load-balancer-ips.".to_owned(),
             ),
@@ -214,17 +222,17 @@ fn load_balancer_pool_verdict(
     }
     Some((
         origin,
-        (Holding::Held, message, format!("To free it, delete Service {names} or change its type.")),
+        (AllocationState::Held, message, format!("To free it, delete Service {names} or change its type.")),
     ))
 }
 
 /// The verdict for an address or port that seems unused, when the input lacks the objects of `kind` that would confirm its state. See
-/// [`Holding::is_certain`].
-fn inconclusive(snapshot: &Snapshot, kind: Kind) -> (Holding, String, String) {
+/// [`AllocationState::is_certain`].
+fn inconclusive(snapshot: &Snapshot, kind: Kind) -> (AllocationState, String, String) {
     let cause = if snapshot.is_from_server { "could not list" } else { "the input has no" };
     let caveat =
         if kind == Kind::Service { "" } else { "; no Service uses this address, but it may be out of range" };
-    (Holding::Free, format!("{cause} {}s{caveat}", kind.name()), String::new())
+    (AllocationState::Free, format!("{cause} {}s{caveat}", kind.name()), String::new())
 }
 
 fn has_external_ip(service: &Service, ip: IpAddr) -> bool {
@@ -246,42 +254,46 @@ fn allocation_state(
     object: &str,
     value: &str,
     advice_for: &dyn Fn(&str) -> String,
-) -> (Holding, String, String) {
+) -> (AllocationState, String, String) {
     let advice_for = |service: &str| match essential_backend(service) {
         Some(backend) => format!("Do not delete Service {service}: pods reach {backend} through it."),
         None => advice_for(service),
     };
     let recorded = origin.ledger.as_ref();
-    let stored = recorded.and_then(|facts| stored_record(snapshot, facts));
+    let stored = recorded.and_then(|summary| stored_record(snapshot, summary));
     let is_set_aside = stored.as_ref().is_some_and(|record| record.parent.is_none());
     // The audit leaves the objects that users create alone.
     let repair =
         if stored.is_some_and(|record| record.managed) { ", or let the audit repair it" } else { "" };
     match (holders, recorded) {
         ([], Some(record)) if is_set_aside => (
-            Holding::Held,
+            AllocationState::Held,
             format!("set aside for an object that is not a Service; {}", origin.message),
             format!("If {} no longer needs it, delete {object} {}.", record.holder, record.name),
         ),
-        ([], None) => (Holding::Free, format!("not used by any Service; {}", origin.message), String::new()),
+        ([], None) => {
+            (AllocationState::Free, format!("not used by any Service; {}", origin.message), String::new())
+        }
         ([], Some(record)) if !snapshot.knows(Kind::Service) => (
-            Holding::Held,
+            AllocationState::Held,
             format!("allocated to {} according to {object} {}", record.holder, record.name),
             advice_for(record.holder.trim_start_matches("services/")),
         ),
         ([], Some(record)) => (
-            Holding::Orphaned,
+            AllocationState::Orphaned,
             format!(
                 "{object} {} assigns it to {}, which does not use it; {}",
                 record.name, record.holder, origin.message
             ),
             format!("To free it, delete {object} {}{repair}.", record.name),
         ),
-        ([holder], Some(record)) if record.holder == format!("services/{holder}") => {
-            (Holding::Held, format!("a {value} of Service {holder}; {}", origin.message), advice_for(holder))
-        }
+        ([holder], Some(record)) if record.holder == format!("services/{holder}") => (
+            AllocationState::Held,
+            format!("a {value} of Service {holder}; {}", origin.message),
+            advice_for(holder),
+        ),
         ([holder], Some(record)) => (
-            Holding::Contested,
+            AllocationState::Contested,
             format!(
                 "Service {holder} uses it, but {object} {} names {} as its holder",
                 record.name, record.holder
@@ -289,12 +301,12 @@ fn allocation_state(
             advice_for(holder),
         ),
         ([holder], None) => (
-            Holding::Unrecorded,
+            AllocationState::Unrecorded,
             format!("a {value} of Service {holder}, with no known {object} object; {}", origin.message),
             advice_for(holder),
         ),
         (several, _) => (
-            Holding::Contested,
+            AllocationState::Contested,
             format!("used by several Services: {}", several.join(", ")),
             format!(
                 "Keep it for {} and give the other Services another {value}.",
@@ -307,11 +319,11 @@ fn allocation_state(
     }
 }
 
-/// The IPAddress or NodePort that `facts` describes, as the audit reads it.
-fn stored_record(snapshot: &Snapshot, facts: &LedgerFacts) -> Option<Record> {
-    match facts.name.parse() {
+/// The IPAddress or NodePort that `summary` describes, as the audit reads it.
+fn stored_record(snapshot: &Snapshot, summary: &LedgerSummary) -> Option<Record> {
+    match summary.name.parse() {
         Ok(ip) => snapshot.addresses.get(&ip).map(Record::of_address),
-        Err(_) => snapshot.node_ports.get(&facts.name).map(Record::of_port),
+        Err(_) => snapshot.node_ports.get(&summary.name).map(Record::of_port),
     }
 }
 
@@ -332,15 +344,15 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
             format!("To free it, change or remove the nodePort of Service {service}, or delete the Service.")
         });
     let (state, message, how_to_free) = match (state, role) {
-        (Holding::Free, _) if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
-        (Holding::Free, Some(role))
+        (AllocationState::Free, _) if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
+        (AllocationState::Free, Some(role))
             if role != Role::Excluded
                 && let Some((state, message, advice)) =
                     pool_restriction(snapshot, &origins, &origin, Value::Port(port)) =>
         {
             (state, message, format!("{advice} {LEAKED_PORT_ADVICE}"))
         }
-        (Holding::Free, None | Some(Role::Dynamic)) if range_unknown => {
+        (AllocationState::Free, None | Some(Role::Dynamic)) if range_unknown => {
             let why = "the API does not publish the range".to_owned();
             unknown.push(Unknown {
                 kind: PORT_RANGE,
@@ -349,12 +361,12 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
             });
             (state, message, String::new())
         }
-        (Holding::Free, None | Some(Role::Excluded)) => (
-            Holding::Unavailable,
+        (AllocationState::Free, None | Some(Role::Excluded)) => (
+            AllocationState::Unavailable,
             format!("cannot be allocated: {}", origin.message),
             "To use it, change the node port ranges.".to_owned(),
         ),
-        (Holding::Free, Some(_)) => (
+        (AllocationState::Free, Some(_)) => (
             state,
             message,
             format!("This port is free. Request it with spec.ports[].nodePort. {LEAKED_PORT_ADVICE}"),
@@ -416,7 +428,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
     };
     let report = ranges::report(&objects, &ReportOptions { shown: MAX_NAMED, ..ReportOptions::default() });
     let parts = || report.service_cidrs.iter().filter(|part| part.name == name);
-    let blockers = Many {
+    let blockers = TruncatedList {
         count: parts().map(|part| part.blockers.count).sum(),
         first: parts()
             .flat_map(|part| part.blockers.first.iter().map(ToString::to_string))
@@ -441,10 +453,10 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
             ),
         ),
         (None, _) => (availability(snapshot, name, settings), deletion_advice(&blockers)),
-        (Some(_), Hold::Addresses { count, .. }) => {
-            (format!("Terminating. Addresses still in use: {count}."), deletion_advice(&blockers))
+        (Some(_), Hold::Addresses(parents)) => {
+            (format!("Terminating. Addresses still in use: {}.", parents.len()), deletion_advice(&blockers))
         }
-        (Some(_), Hold::Notice(remaining)) => (
+        (Some(_), Hold::GracePeriod(remaining)) => (
             format!("Terminating. The grace period ends in {} s.", remaining.as_secs()),
             "It will be removed automatically.".to_owned(),
         ),
@@ -494,7 +506,7 @@ fn availability(snapshot: &Snapshot, name: &str, settings: &Settings) -> String 
     sentences.collect::<Vec<_>>().join(" ")
 }
 
-fn deletion_advice(blockers: &Many<String>) -> String {
+fn deletion_advice(blockers: &TruncatedList<String>) -> String {
     if blockers.count == 0 {
         return "It can be deleted: no Service depends on it.".to_owned();
     }

@@ -10,40 +10,40 @@ use crate::objects::list;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct PodDetailWire {
-    pub metadata: InvolvedWire,
-    pub spec: PodSpecDetail,
-    pub status: PodStatus,
+    pub(crate) metadata: InvolvedWire,
+    pub(crate) spec: PodSpecDetail,
+    pub(crate) status: PodStatus,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct PodSpecDetail {
     #[serde(deserialize_with = "list")]
-    pub readiness_gates: Vec<PodReadinessGate>,
+    pub(crate) readiness_gates: Vec<PodReadinessGate>,
     #[serde(deserialize_with = "list")]
-    pub containers: Vec<ContainerDetail>,
+    pub(crate) containers: Vec<ContainerDetail>,
     #[serde(deserialize_with = "list")]
-    pub init_containers: Vec<ContainerDetail>,
-    pub termination_grace_period_seconds: Option<i64>,
+    pub(crate) init_containers: Vec<ContainerDetail>,
+    pub(crate) termination_grace_period_seconds: Option<i64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct ContainerDetail {
-    pub name: String,
-    pub liveness_probe: Option<ProbeWire>,
-    pub startup_probe: Option<ProbeWire>,
+    pub(crate) name: String,
+    pub(crate) liveness_probe: Option<ProbeWire>,
+    pub(crate) startup_probe: Option<ProbeWire>,
 }
 
 /// The timing of a probe, with the API server's defaults.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct ProbeWire {
-    pub initial_delay_seconds: i32,
-    pub period_seconds: i32,
-    pub timeout_seconds: i32,
-    pub failure_threshold: i32,
-    pub termination_grace_period_seconds: Option<i64>,
+    pub(crate) initial_delay_seconds: i32,
+    pub(crate) period_seconds: i32,
+    pub(crate) timeout_seconds: i32,
+    pub(crate) failure_threshold: i32,
+    pub(crate) termination_grace_period_seconds: Option<i64>,
 }
 
 impl Default for ProbeWire {
@@ -62,53 +62,53 @@ impl Default for ProbeWire {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct HistoryWire {
-    pub uid: String,
-    pub creation_timestamp: Option<String>,
+    pub(crate) uid: String,
+    pub(crate) creation_timestamp: Option<String>,
     #[serde(deserialize_with = "list")]
-    pub managed_fields: Vec<ManagerWire>,
+    pub(crate) managed_fields: Vec<ManagerWire>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ManagerWire {
-    pub manager: String,
-    pub operation: String,
-    pub subresource: String,
-    pub time: Option<String>,
+    pub(crate) manager: String,
+    pub(crate) operation: String,
+    pub(crate) subresource: String,
+    pub(crate) time: Option<String>,
 }
 
 /// An Event in the format of the core API group. It may have been written through either of the two API groups that serve Events.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct EventWire {
-    pub metadata: InvolvedWire,
-    pub involved_object: InvolvedWire,
-    pub r#type: String,
-    pub reason: String,
-    pub message: String,
-    pub count: Option<i64>,
-    pub last_timestamp: Option<String>,
-    pub first_timestamp: Option<String>,
-    pub event_time: Option<String>,
-    pub series: Option<SeriesWire>,
+    pub(crate) metadata: InvolvedWire,
+    pub(crate) involved_object: InvolvedWire,
+    pub(crate) r#type: String,
+    pub(crate) reason: String,
+    pub(crate) message: String,
+    pub(crate) count: Option<i64>,
+    pub(crate) last_timestamp: Option<String>,
+    pub(crate) first_timestamp: Option<String>,
+    pub(crate) event_time: Option<String>,
+    pub(crate) series: Option<SeriesWire>,
 }
 
 /// The fields that identify an object, in a reference or in its metadata.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct InvolvedWire {
-    pub field_path: String,
-    pub kind: String,
-    pub namespace: String,
-    pub name: String,
-    pub uid: String,
+    pub(crate) field_path: String,
+    pub(crate) kind: String,
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) uid: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct SeriesWire {
-    pub count: Option<i64>,
-    pub last_observed_time: Option<String>,
+    pub(crate) count: Option<i64>,
+    pub(crate) last_observed_time: Option<String>,
 }
 
 /// Removes null fields. Templates often produce such fields, and the API server treats them as unset.

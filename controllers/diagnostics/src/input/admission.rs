@@ -36,9 +36,9 @@ pub(crate) fn rejection(kind: &str, reason: &str) -> Finding {
 
 /// Why a change is rejected.
 pub(crate) struct Rejection {
-    pub reason: String,
+    pub(crate) reason: String,
     /// Whether the change is rejected because it modifies an immutable field.
-    pub is_immutable: bool,
+    pub(crate) is_immutable: bool,
 }
 
 impl From<String> for Rejection {

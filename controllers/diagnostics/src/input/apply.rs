@@ -16,11 +16,11 @@ use crate::explain::nodes::Node;
 use crate::explain::related::{Key, ObjectId, selects};
 use crate::explain::snapshot::is_redacted;
 use crate::explain::{Kind, Snapshot, claims};
+use crate::keys;
 use crate::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
 use crate::text::{Labels, Text};
 use crate::verdict::EndpointRules;
 use crate::words::{counted, listed};
-use crate::{keys, target_ports};
 
 /// One node is simulated in each of these zones if the input has no nodes.
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
@@ -33,24 +33,24 @@ const MAX_LABELS_AND_PORTS: usize = 2_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct Manifests {
     /// The Services in the order of the input. That order decides which Service wins a conflict.
-    pub services: Vec<(Key, Service)>,
+    pub(crate) services: Vec<(Key, Service)>,
     /// The file, the line and the position in `services` of each Service's last definition.
-    pub service_locations: BTreeMap<Key, (Text, usize, usize)>,
-    pub workloads: BTreeMap<ObjectId, Workload>,
+    pub(crate) service_locations: BTreeMap<Key, (Text, usize, usize)>,
+    pub(crate) workloads: BTreeMap<ObjectId, Workload>,
     /// The file, line and hash of each object's last definition. Services are in `service_locations` instead. The boolean in the key is
     /// true if the definition has a UID.
-    pub other_locations: BTreeMap<(ObjectId, bool), (Text, usize, u64)>,
+    pub(crate) other_locations: BTreeMap<(ObjectId, bool), (Text, usize, u64)>,
     /// Objects that are stored as they are, in JSON.
-    pub objects: Vec<(Kind, Vec<u8>)>,
+    pub(crate) objects: Vec<(Kind, Vec<u8>)>,
     /// Whether the batch is one of the edits of `simulate`. A later edit may undo its effects.
-    pub is_edit: bool,
+    pub(crate) is_edit: bool,
 }
 
 /// The effects of applying a batch. `simulate` reports them.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
-    pub allocated: Vec<(Key, pools::Value)>,
-    pub notes: Vec<String>,
+    pub(crate) allocated: Vec<(Key, pools::Value)>,
+    pub(crate) notes: Vec<String>,
 }
 
 impl Manifests {
@@ -124,7 +124,7 @@ fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_j
     // The index ignores an object that is not newer than its current copy, and a manifest has no resource version. So the current copy is
     // removed first.
     let service = if kind == Kind::Endpoints {
-        snapshot.index.endpoints_gone(&metadata.namespace, &metadata.name);
+        snapshot.index.delete_endpoints(&metadata.namespace, &metadata.name);
         snapshot.related.manual_endpoints.insert((metadata.namespace.clone(), metadata.name.clone()));
         metadata.name.clone()
     } else if kind == Kind::EndpointSlice && crate::cache::manager(&metadata).is_none() {
@@ -150,7 +150,7 @@ pub(crate) fn ready_pods<'a>(snapshot: &'a Snapshot, (namespace, name): &Key) ->
     let Some(service) = snapshot.index.service(namespace, name) else { return Vec::new() };
     let has_port = |pod: &Pod| {
         service.ports.is_empty()
-            || service.ports.iter().any(|port| target_ports::number(port, &pod.named_ports).is_some())
+            || service.ports.iter().any(|port| port.target_number(&pod.named_ports).is_some())
             || snapshot.related.gets_sidecars(&service.namespace, &pod.name)
     };
     let rules = EndpointRules::new(&snapshot.index, service);

@@ -28,7 +28,6 @@ use service_api::service::spec_of;
 use self::apply::Manifests;
 pub use self::layout::{Layout, Set};
 pub use self::strict::misspelled_custom_kind;
-pub use self::workload::MAX_PODS;
 use self::workload::Workload;
 use crate::explain::code::{Code, IGNORE_ANNOTATION};
 use crate::explain::finding::Finding;
@@ -165,12 +164,12 @@ impl Input {
     }
 
     /// Records a path that was not read. Objects that are missing from the other files may be defined there.
-    pub fn miss_path(&mut self, path: &str) {
+    pub fn mark_path_unread(&mut self, path: &str) {
         self.snapshot.related.unread.get_or_insert_with(|| path.to_owned());
     }
 
     /// Records a manifest that could not be parsed. Objects that are missing from the files in the same folder may be defined there.
-    pub fn miss_manifest(&mut self, file: &str) {
+    pub fn mark_manifest_unparsable(&mut self, file: &str) {
         if let Some(folder) = std::path::Path::new(file).parent() {
             self.snapshot
                 .related
@@ -181,7 +180,7 @@ impl Input {
     }
 
     /// Records that the cluster has no pod of the announcer, the node agent that announces load balancer addresses.
-    pub fn miss_announcers(&mut self) {
+    pub fn mark_announcers_absent(&mut self) {
         self.snapshot.related.lacks_announcers = true;
     }
 
@@ -196,12 +195,12 @@ impl Input {
     }
 
     /// Records that one of [`crate::explain::pools::KINDS`] could not be listed.
-    pub fn miss_pools(&mut self) {
+    pub fn mark_pools_incomplete(&mut self) {
         self.snapshot.related.pools.is_incomplete = true;
     }
 
     /// Records that a related kind could not be listed. A related kind, such as NetworkPolicy, has no variant in [`Kind`].
-    pub fn miss_related(&mut self, kind: &'static str, why: String) {
+    pub fn mark_related_missing(&mut self, kind: &'static str, why: String) {
         self.snapshot.related.unreadable.push((kind, why));
     }
 

@@ -18,7 +18,7 @@ use crate::objects::PodSpecWire;
 use crate::text::{Labels, Text};
 
 /// The maximum number of pods that are simulated for all manifests together.
-pub const MAX_PODS: usize = 100_000;
+pub(crate) const MAX_PODS: usize = 100_000;
 
 /// The built-in kinds with a pod template.
 pub(super) const KINDS: [&str; 7] =
@@ -29,19 +29,19 @@ pub(super) const KINDS: [&str; 7] =
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the object")]
 pub(crate) struct Workload {
     /// The number of pods, or `None` for one pod on each node.
-    pub replicas: Option<usize>,
-    pub labels: Labels,
-    pub selector: Option<Selector>,
-    pub ports: Vec<NamedPort>,
-    pub profile: Arc<Profile>,
+    pub(crate) replicas: Option<usize>,
+    pub(crate) labels: Labels,
+    pub(crate) selector: Option<Selector>,
+    pub(crate) ports: Vec<NamedPort>,
+    pub(crate) profile: Arc<Profile>,
     /// Whether applying the workload replaces the pods that it already has.
-    pub rolls_out: bool,
+    pub(crate) rolls_out: bool,
     /// Whether the manifest leaves the number of replicas to the cluster.
-    pub autoscaled: bool,
+    pub(crate) autoscaled: bool,
     /// Whether the workload comes from a cluster rather than from a manifest.
-    pub stored: bool,
+    pub(crate) stored: bool,
     /// The number of a StatefulSet's first pod.
-    pub first_ordinal: usize,
+    pub(crate) first_ordinal: usize,
     uid: Option<String>,
     recreates: bool,
     hostname: String,

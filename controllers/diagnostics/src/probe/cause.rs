@@ -41,8 +41,8 @@ pub(super) enum Cause {
 
 /// The connections of one route, which is one Service port in one IP family, together with the DNS lookups.
 pub(super) struct Evidence<'a> {
-    pub plan: &'a Plan,
-    pub connections: Vec<&'a Connection>,
+    pub(crate) plan: &'a Plan,
+    pub(crate) connections: Vec<&'a Connection>,
 }
 
 impl Evidence<'_> {

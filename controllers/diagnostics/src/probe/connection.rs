@@ -16,7 +16,6 @@ const RETRANSMISSION: Duration = Duration::from_secs(1);
 
 /// The network namespace of a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub enum ClientKind {
     /// A new pod without labels.
     #[default]
@@ -31,7 +30,6 @@ pub enum ClientKind {
 
 /// Where a connection starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Client {
     /// The kind of client.
     pub kind: ClientKind,
@@ -57,7 +55,6 @@ impl fmt::Display for Client {
 
 /// The role of an address in its Service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub enum TargetKind {
     /// A ready endpoint.
     Endpoint,
@@ -77,7 +74,6 @@ pub enum TargetKind {
 
 /// Where a connection ends.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Target {
     /// An index into the plan's routes. The DNS name has none.
     #[serde(skip)]
@@ -133,7 +129,6 @@ impl fmt::Display for Target {
 
 /// How a connection or a lookup ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub enum Outcome {
     /// The handshake completed, or the name resolved to an address of the Service.
     Reached,
@@ -167,7 +162,6 @@ impl fmt::Display for Outcome {
 
 /// The attempts of one client to reach one target.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Connection {
     /// The client.
     pub from: Client,

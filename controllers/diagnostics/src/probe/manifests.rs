@@ -13,7 +13,6 @@ const USER: u32 = 65534;
 
 /// The settings that the Job and the pods of one probe share.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Template {
     /// The name of the Job and of the ephemeral container, and the prefix of the pods' names.
     pub name: String,

@@ -11,10 +11,10 @@ pub(super) const MAX_NODES: usize = 4;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
     /// The node's name, or `None` to let the scheduler choose a node.
-    pub name: Option<String>,
-    pub internal: Vec<IpAddr>,
-    pub external: Vec<IpAddr>,
-    pub tolerations: Vec<Toleration>,
+    pub(crate) name: Option<String>,
+    pub(crate) internal: Vec<IpAddr>,
+    pub(crate) external: Vec<IpAddr>,
+    pub(crate) tolerations: Vec<Toleration>,
     /// Whether the node is ready, runs Linux, is not cordoned, and has no `node.kubernetes.io/` taint that blocks scheduling.
     usable: bool,
 }

@@ -31,7 +31,6 @@ const OUTSIDE_SAMPLES: u32 = 6;
 
 /// The objects from which a probe is planned.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Objects {
     /// The Service.
     pub service: Service,
@@ -45,7 +44,6 @@ pub struct Objects {
 
 /// The user's choices.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// Nodes to use instead of a sample.
     pub nodes: Vec<String>,
@@ -59,7 +57,6 @@ pub struct Options {
 
 /// Why a Service cannot be probed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PlanError {
     /// The node given with `--node` does not exist.
     #[error("node {0:?} not found; see `kubectl get nodes`")]
@@ -82,7 +79,6 @@ pub enum PlanError {
 
 /// The work of one client.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Task {
     /// The client that connects.
     pub client: Client,
@@ -94,10 +90,10 @@ pub struct Task {
 /// One Service port in one IP family.
 #[derive(Debug)]
 pub(super) struct Route {
-    pub port: ServicePort,
-    pub ipv6: bool,
+    pub(crate) port: ServicePort,
+    pub(crate) ipv6: bool,
     /// All ready endpoints, including those outside the sample.
-    pub endpoints: Vec<Target>,
+    pub(crate) endpoints: Vec<Target>,
 }
 
 /// The connections of one probe.

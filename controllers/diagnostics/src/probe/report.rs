@@ -21,7 +21,6 @@ const DISPROVABLE_CODES: [Code; 3] =
 
 /// The result of a probe.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ProbeReport {
     /// The findings, as `check` reports them, with the kind `ProbeReport`.
     #[serde(flatten)]
@@ -34,7 +33,7 @@ pub struct ProbeReport {
 #[must_use]
 pub fn report(snapshot: &Snapshot, settings: &Settings, plan: &Plan, results: Results) -> ProbeReport {
     let mut context = policy_context(snapshot, plan);
-    let explanation = explain::of_service(snapshot, plan.namespace(), plan.name(), settings);
+    let explanation = explain::service(snapshot, plan.namespace(), plan.name(), settings);
     context.findings = explanation.map(|explanation| explanation.findings).unwrap_or_default();
     let mut findings = verdict::findings(plan, &results, &context);
 

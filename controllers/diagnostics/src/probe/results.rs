@@ -8,12 +8,10 @@ use super::plan::{Plan, Task};
 /// The error for a termination message in which a result is missing.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("its results are incomplete")]
-#[non_exhaustive]
 pub struct Incomplete;
 
 /// Everything that a probe observed.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Results {
     /// One entry for each client and target.
     pub connections: Vec<Connection>,

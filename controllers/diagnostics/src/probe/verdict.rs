@@ -25,11 +25,11 @@ const FORWARDING_IS_LOSSY: &str = "The endpoints respond and some connections ge
 #[derive(Debug, Default)]
 pub(super) struct Context {
     /// The findings of `explain`.
-    pub findings: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
     /// The NetworkPolicies that apply to traffic from an unlabeled pod to the backends. `None` if NetworkPolicies cannot be listed.
-    pub policies: Option<Vec<String>>,
+    pub(crate) policies: Option<Vec<String>>,
     /// The NetworkPolicies that limit the backends' own connections.
-    pub backend_egress: Vec<String>,
+    pub(crate) backend_egress: Vec<String>,
 }
 
 pub(super) fn findings(plan: &Plan, results: &Results, context: &Context) -> Vec<Finding> {

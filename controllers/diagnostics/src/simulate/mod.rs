@@ -20,9 +20,6 @@ mod tests;
 pub use edit::{Edit, EditError, ServiceEdit};
 pub use report::Simulation;
 
-// An earlier name, kept for compatibility.
-pub use self::ServiceFilter as Asked;
-
 use service_api::labels::Selector;
 
 use self::pods::Scheduler;
@@ -33,7 +30,7 @@ use crate::explain::code::Code;
 use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::explain::report::{API_VERSION, Unknown};
-use crate::explain::{Settings, Snapshot, Subject};
+use crate::explain::{Settings, Snapshot};
 use crate::input::{Input, Object};
 use crate::objects::{MetaWire, partial};
 
@@ -70,15 +67,9 @@ pub struct Simulator {
 }
 
 impl Simulator {
-    /// An empty cluster.
+    /// An empty cluster that reads objects through `input`, whose subject is [`Subject::All`](crate::explain::Subject::All).
     #[must_use]
-    pub fn new(edits: Vec<Edit>, max_endpoints_per_slice: usize) -> Self {
-        Self::with_input(Input::new(Snapshot::new(Subject::All), "default"), edits, max_endpoints_per_slice)
-    }
-
-    /// An empty cluster that reads objects through `input`, whose subject is [`Subject::All`].
-    #[must_use]
-    pub fn with_input(input: Input, edits: Vec<Edit>, max_endpoints_per_slice: usize) -> Self {
+    pub fn new(input: Input, edits: Vec<Edit>, max_endpoints_per_slice: usize) -> Self {
         Self { input, edits, scheduler: Scheduler::default(), max_endpoints_per_slice }
     }
 
@@ -91,12 +82,7 @@ impl Simulator {
     ///
     /// # Errors
     /// As [`Input::add`].
-    pub fn add(&mut self, group: &str, kind: &str, json: &[u8]) -> Result<(), serde_json::Error> {
-        self.add_object(Object::new(group, kind, json))
-    }
-
-    /// Like [`Self::add`], but for an object that has a file and a line.
-    pub fn add_object(&mut self, object: Object<'_>) -> Result<(), serde_json::Error> {
+    pub fn add(&mut self, object: Object<'_>) -> Result<(), serde_json::Error> {
         self.input.add(object)?;
         if !self.edits.is_empty() && Kind::named(object.group, object.kind) == Some(Kind::Pod) {
             let pod: MetaWire = partial::metadata(object.json).unwrap_or_default();
@@ -107,19 +93,6 @@ impl Simulator {
             }
         }
         Ok(())
-    }
-
-    /// Adds an object that is applied in a second step.
-    ///
-    /// # Errors
-    /// As [`Input::add`].
-    pub fn add_later(&mut self, group: &str, kind: &str, json: &[u8]) -> Result<(), serde_json::Error> {
-        self.input.add_change(Object::new(group, kind, json))
-    }
-
-    /// Records that all objects of a kind have been added, even if there are none.
-    pub fn know(&mut self, kind: Kind) {
-        self.input.snapshot.know(kind);
     }
 
     /// Whether there is anything to plan.
@@ -133,22 +106,11 @@ impl Simulator {
             || findings.any(|(finding, _)| finding.reason != Code::DuplicateObject.name())
     }
 
-    /// Computes the writes for the initial state and after each edit. In every step, `on_planned` is called once per Service, after that
-    /// Service is planned.
+    /// Computes the writes for the initial state and after each edit, at time `now` in seconds since 1970. Also returns the findings for
+    /// the final state, and the outages in earlier steps. In every step, `on_planned` is called once per Service, after that Service is
+    /// planned.
     #[must_use]
-    pub fn run(self, filter: &ServiceFilter, on_planned: &dyn Fn()) -> Simulation {
-        self.simulate(filter, 0, on_planned).0
-    }
-
-    /// Like [`Self::run`] at time `now`, in seconds since 1970. Also returns the findings for the final state, and the outages in earlier
-    /// steps.
-    #[must_use]
-    pub fn run_and_check(
-        self,
-        filter: &ServiceFilter,
-        now: i64,
-        on_planned: &dyn Fn(),
-    ) -> (Simulation, CheckReport) {
+    pub fn run(self, filter: &ServiceFilter, now: i64, on_planned: &dyn Fn()) -> (Simulation, CheckReport) {
         let (simulation, world) = self.simulate(filter, now, on_planned);
         let scope = Scope {
             namespace: filter.namespace.clone(),

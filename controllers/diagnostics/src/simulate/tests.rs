@@ -4,11 +4,16 @@ use rstest::rstest;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::explain::Subject;
 use crate::input::apply::{Manifests, ready_pods};
 use crate::input::workload::{node, start_on_node};
 
 fn add(simulator: &mut Simulator, group: &str, kind: &str, object: &Value) {
-    simulator.add(group, kind, &serde_json::to_vec(object).unwrap()).unwrap();
+    simulator.add(Object::new(group, kind, &serde_json::to_vec(object).unwrap())).unwrap();
+}
+
+fn empty_cluster(edits: Vec<Edit>, max_endpoints_per_slice: usize) -> Simulator {
+    Simulator::new(Input::new(Snapshot::new(Subject::All), "default"), edits, max_endpoints_per_slice)
 }
 
 fn edits(texts: &[&str]) -> Vec<Edit> {
@@ -17,7 +22,7 @@ fn edits(texts: &[&str]) -> Vec<Edit> {
 
 /// Three nodes in two zones, and six ready pods of a ReplicaSet behind the Service `demo/web`.
 fn cluster(edit_texts: &[&str]) -> Simulator {
-    let mut simulator = Simulator::new(edits(edit_texts), 4);
+    let mut simulator = empty_cluster(edits(edit_texts), 4);
     for (name, zone) in [("n1", "z1"), ("n2", "z1"), ("n3", "z2")] {
         add(&mut simulator, "", "Node", &node(name, zone, 4000));
     }
@@ -49,7 +54,7 @@ const SLICE: &str = "EndpointSlice";
 
 #[test]
 fn missing_slices_are_created_and_sent_to_every_node() {
-    let simulation = cluster(&[]).run(&ServiceFilter::default(), &|| {});
+    let simulation = cluster(&[]).run(&ServiceFilter::default(), 0, &|| {}).0;
     assert_eq!(writes(&simulation), [[("Create", SLICE), ("Create", SLICE), ("Create", "Endpoints")]]);
     let totals = &simulation.steps[0].totals;
     assert_eq!((totals.writes, totals.events_to_nodes), (3, 6));
@@ -68,7 +73,7 @@ fn missing_slices_are_created_and_sent_to_every_node() {
 #[case::no_selector("service.demo/web.selector=null", &["Create EndpointSlice"])]
 #[case::zone("zone.z3=2", &[""])]
 fn each_edit_causes_the_expected_writes(#[case] edit: &str, #[case] expected: &[&str]) {
-    let simulation = cluster(&[edit]).run(&ServiceFilter::default(), &|| {});
+    let simulation = cluster(&[edit]).run(&ServiceFilter::default(), 0, &|| {}).0;
     let summarize = |step: &Vec<(&str, &str)>| {
         let writes: Vec<String> = step.iter().map(|(verb, kind)| format!("{verb} {kind}")).collect();
         writes.join(", ")
@@ -79,7 +84,8 @@ fn each_edit_causes_the_expected_writes(#[case] edit: &str, #[case] expected: &[
 
 #[test]
 fn shrinking_a_range_reports_the_services_outside_it() {
-    let simulation = cluster(&["servicecidr.kubernetes=10.96.0.0/24"]).run(&ServiceFilter::default(), &|| {});
+    let simulation =
+        cluster(&["servicecidr.kubernetes=10.96.0.0/24"]).run(&ServiceFilter::default(), 0, &|| {}).0;
     assert_eq!(simulation.steps[1].notes, ["outside every range: demo/web (10.96.8.1)"]);
 }
 
@@ -91,7 +97,8 @@ fn an_invalid_edit_is_reported_and_later_edits_still_run() {
         "service.demo/web.spec.type=Odd",
         "zone.z3=1",
     ])
-    .run(&ServiceFilter::default(), &|| {});
+    .run(&ServiceFilter::default(), 0, &|| {})
+    .0;
     let summaries: Vec<&str> = simulation.steps[1..4].iter().map(|step| step.notes[0].as_str()).collect();
     assert_eq!(summaries[..2], ["Node n9 not found", "Service demo/missing not found"]);
     assert!(summaries[2].contains("would be rejected"), "{summaries:?}");
@@ -100,13 +107,13 @@ fn an_invalid_edit_is_reported_and_later_edits_still_run() {
 
 #[test]
 fn manifests_get_addresses_ports_and_pods() {
-    let mut simulator = Simulator::new(Vec::new(), 100);
+    let mut simulator = empty_cluster(Vec::new(), 100);
     let service = json!({"metadata": {"name": "web"}, "spec": {"type": "NodePort", "selector": {"app": "web"}, "ports": [{"port": 80}]}});
     add(&mut simulator, "", "Service", &service);
     let deployment = json!({"metadata": {"name": "web"}, "spec": {"replicas": 5, "template": {
         "metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}}}});
     add(&mut simulator, "apps", "Deployment", &deployment);
-    let simulation = simulator.run(&ServiceFilter::default(), &|| {});
+    let simulation = simulator.run(&ServiceFilter::default(), 0, &|| {}).0;
     let kinds: Vec<&str> = simulation.steps[0].writes.iter().map(|write| write.kind).collect();
     assert_eq!(kinds, ["IPAddress", "NodePort", SLICE, "Endpoints"]);
     assert_eq!(simulation.steps[0].writes[2].lines.len(), 5);
@@ -134,7 +141,7 @@ fn planning_again_after_the_edits_produces_no_writes() {
 #[case("selctor.app=x", "unknown field \"spec.selctor\"")]
 fn a_field_path_is_followed_or_rejected(#[case] edit: &str, #[case] note: &str) {
     let step =
-        &cluster(&[&format!("service.demo/web.{edit}")]).run(&ServiceFilter::default(), &|| {}).steps[1];
+        &cluster(&[&format!("service.demo/web.{edit}")]).run(&ServiceFilter::default(), 0, &|| {}).0.steps[1];
     assert_eq!((step.notes.concat().as_str(), step.writes.is_empty()), (note, !note.is_empty()));
 }
 
@@ -150,7 +157,7 @@ fn writes_are_filtered_by_namespace_and_selector() {
             "type": "ClusterIP", "clusterIP": "10.96.8.2", "clusterIPs": ["10.96.8.2"], "ipFamilies": ["IPv4"],
             "selector": {"app": "web"}, "ports": [{"port": 80, "protocol": "TCP"}]}});
         add(&mut simulator, "", "Service", &other);
-        let simulation = simulator.run(&filter, &|| {});
+        let simulation = simulator.run(&filter, 0, &|| {}).0;
         simulation.steps[0].totals.writes
     };
     assert_eq!(count_writes(None, None), 6);
@@ -178,7 +185,7 @@ fn each_edit_starts_from_the_current_pods_and_nodes(
     #[case] edit_list: &str,
     #[case] expected: &str,
 ) {
-    let mut simulator = Simulator::new(edits(&edit_list.split(' ').collect::<Vec<_>>()), 100);
+    let mut simulator = empty_cluster(edits(&edit_list.split(' ').collect::<Vec<_>>()), 100);
     for name in ["a", "b", "c", "d"] {
         let mut node = node(name, "zone", 4000);
         node["spec"] = json!({"unschedulable": name == "c"});

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
+use service_client::protobuf::ContentType;
 
 use super::pods::Scheduler;
 use super::report::{Step, Write};
@@ -128,7 +129,7 @@ impl World<'_> {
                 (None, Some(new)) => SliceWrite::Create(Slice::clone(new)),
                 (None, None) => continue,
             };
-            let Ok(sent) = request(namespace, &write) else { continue };
+            let Ok(sent) = request(ContentType::Json, namespace, &write) else { continue };
             let name = self.store_write(namespace, &write, &sent);
             let event_bytes = match &write {
                 SliceWrite::Delete(old) => serialized_size(namespace, old),
@@ -152,7 +153,7 @@ impl World<'_> {
     /// Stores a write as the API server would, and returns the slice's name.
     fn store_write(&mut self, namespace: &Text, write: &SliceWrite, sent: &Request) -> String {
         if let SliceWrite::Delete(old) = write {
-            self.snapshot.index.slice_gone(namespace, &old.name);
+            self.snapshot.index.delete_slice(namespace, &old.name);
             return old.name.to_string();
         }
         let version = self.next_version();
@@ -180,8 +181,15 @@ impl World<'_> {
         let desired = endpoints_plan::of_service(index, &service);
         let Some(after) = endpoints_plan::after(cached.as_ref(), &desired, None) else { return };
         let (labels, annotations) = (&after.labels, &after.annotations);
-        let sent =
-            endpoints_request::put(namespace, name, cached.as_ref(), labels, annotations, &desired.subsets);
+        let sent = endpoints_request::put(
+            ContentType::Json,
+            namespace,
+            name,
+            cached.as_ref(),
+            labels,
+            annotations,
+            &desired.subsets,
+        );
         let Ok(sent) = sent else { return };
         let (ready, not_ready) = desired.subsets.iter().fold((0, 0), |(ready, not_ready), subset| {
             (ready + subset.ready.len(), not_ready + subset.not_ready.len())
@@ -189,7 +197,7 @@ impl World<'_> {
         let version = self.next_version();
         let uid = cached.map_or(Uid::from(format!("sim-{version}").as_str()), |cached| cached.uid);
         let object = EndpointsObject { uid, version, subsets: Some(Arc::new(desired.subsets)), ..after };
-        self.snapshot.index.endpoints_written(namespace, name, object);
+        self.snapshot.index.put_endpoints(namespace, name, object);
         let truncated = if desired.truncated { ", truncated" } else { "" };
         let message = format!("{ready} ready, {not_ready} not ready{truncated}");
         out.push(endpoints_write(namespace, name, &sent, message));
@@ -223,5 +231,5 @@ fn verb(verb: Verb) -> &'static str {
 /// The serialized size of an existing slice, in bytes.
 fn serialized_size(namespace: &Text, slice: &Arc<Slice>) -> usize {
     let same = SliceWrite::Update { old: Arc::clone(slice), new: Slice::clone(slice) };
-    request(namespace, &same).map_or(0, |sent| sent.body.len())
+    request(ContentType::Json, namespace, &same).map_or(0, |sent| sent.body.len())
 }

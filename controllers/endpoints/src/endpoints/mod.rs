@@ -1,6 +1,3 @@
 //! The Endpoints controller: it maintains the legacy object that lists a Service's pods, grouped by their ports.
 
 pub mod plan;
-
-#[allow(deprecated)]
-pub use crate::compat::endpoints::{reconcile, state};

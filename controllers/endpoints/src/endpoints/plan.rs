@@ -8,7 +8,7 @@ use crate::index::endpoints::EndpointsObject;
 use crate::keys;
 use crate::subsets::{Repacker, Subset, SubsetAddress, digest};
 use crate::target_ports;
-use crate::text::{Labels, Text, Uid};
+use crate::text::{Labels, Uid};
 use crate::verdict::{self, EndpointRules};
 
 /// The maximum number of addresses in an `Endpoints` object.
@@ -28,41 +28,21 @@ pub struct Desired {
 impl Desired {
     /// The numbers of ready and unready addresses.
     #[must_use]
-    pub fn addresses(&self) -> (usize, usize) {
+    pub(crate) fn addresses(&self) -> (usize, usize) {
         let counts = self.subsets.iter().map(|subset| (subset.ready.len(), subset.not_ready.len()));
         counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1))
     }
 }
 
-/// [`with_rules`] with the default options.
-#[must_use]
-pub fn desired<'a>(
-    service: &Service,
-    pods: impl Iterator<Item = &'a Pod>,
-    node_exists: impl Fn(&Text) -> bool,
-) -> Desired {
-    with_rules(&EndpointRules::with_defaults(service), pods, node_exists)
-}
-
-/// The desired `Endpoints` of a cached Service. As with upstream, it does not matter whether a pod's Node exists.
+/// The desired `Endpoints` of a cached Service. Only its primary IP family is included.
+///
+/// A pod is left out if it is terminating or has no Node, unless the Service has `publishNotReadyAddresses`. As with upstream, it does not
+/// matter whether the Node exists.
 #[must_use]
 pub fn of_service(index: &Index, service: &Service) -> Desired {
+    let rules = EndpointRules::with_nodes(index, service, |_| true);
     let namespace = index.namespace(&service.namespace);
     let pods = namespace.into_iter().flat_map(|namespace| namespace.pods.pods_of(&service.name));
-    with_rules(&EndpointRules::with_nodes(index, service, |_| true), pods.map(Arc::as_ref), |_| true)
-}
-
-/// Returns the desired `Endpoints` of a Service with these pods. Only the Service's primary IP family is included.
-///
-/// A pod is left out if it is terminating, has no Node, or fails `node_exists`. A Service with `publishNotReadyAddresses`
-/// includes these pods too.
-#[must_use]
-pub fn with_rules<'a>(
-    rules: &EndpointRules<'_>,
-    pods: impl Iterator<Item = &'a Pod>,
-    node_exists: impl Fn(&Text) -> bool,
-) -> Desired {
-    let service = rules.service;
     let mut packer = Repacker::default();
     let mut last: Option<(&Pod, Vec<Port>)> = None;
     for pod in pods {
@@ -72,8 +52,7 @@ pub fn with_rules<'a>(
             || target_ports::resolve(service, pod).iter().cloned().collect(),
             |(_, ports)| ports,
         );
-        let has_node = pod.node.as_ref().is_some_and(&node_exists);
-        if let Ok(ready) = rules.in_endpoints(pod, has_node, !resolved.is_empty())
+        if let Ok(ready) = rules.in_endpoints(pod, pod.node.is_some(), !resolved.is_empty())
             && let Some(address) = address(service, pod)
         {
             packer.add(address, ready, &resolved);
@@ -99,7 +78,7 @@ fn address(service: &Service, pod: &Pod) -> Option<SubsetAddress> {
 
 /// The labels of a Service's `Endpoints`.
 #[must_use]
-pub fn labels(service: &Service) -> Labels {
+pub(crate) fn labels(service: &Service) -> Labels {
     let labels = service.labels.without(|key| key == keys::HEADLESS);
     let labels = if service.headless { labels.with(keys::HEADLESS, "") } else { labels };
     labels.with(keys::ENDPOINTS_MANAGED_BY, keys::ENDPOINTS_MANAGER)

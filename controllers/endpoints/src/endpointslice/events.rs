@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
+use service_controllers_runtime::report::warnings::Warnings;
+
 use super::plan::SlicePlan;
 use super::plan::hints::HintOutcome;
-use service_controllers_runtime::report::warnings::Warnings;
 use smallvec::SmallVec;
 
 use crate::cache::{AddressType, Hinting, Service, Traffic};
-use crate::controller::Controller;
 use crate::index::Index;
 use crate::index::pods::PodIndex;
-use crate::report::note::Note;
+use crate::report::events::ObjectEvent;
 use crate::text::Text;
 use crate::verdict::EndpointRules;
 
@@ -36,7 +36,7 @@ impl ServiceEvents {
         plan: &SlicePlan,
         changed: Option<&BTreeSet<Text>>,
         warnings: &mut Warnings,
-    ) -> Vec<Note> {
+    ) -> Vec<ObjectEvent> {
         let mut events = self.hints(service, plan, warnings);
         events.extend(self.left_out(service, pods, plan, changed, warnings));
         let incomplete = Self::incomplete_zones(service, pods, index);
@@ -45,13 +45,13 @@ impl ServiceEvents {
     }
 
     /// Returns an Event if the hints of `topology-mode: Auto` were enabled or disabled since the last plan, at most one per IP family.
-    fn hints(&mut self, service: &Service, plan: &SlicePlan, warnings: &mut Warnings) -> Vec<Note> {
+    fn hints(&mut self, service: &Service, plan: &SlicePlan, warnings: &mut Warnings) -> Vec<ObjectEvent> {
         let mut notes = Vec::new();
         if !service.topology_auto {
             if let Some((family, _)) = self.hints.iter().find(|(_, has_hints)| *has_hints) {
                 let message =
                     format!("Topology Aware Hints has been disabled, addressType: {}", family.name());
-                notes.push(Note::on(service, Controller::Slices, "TopologyAwareHintsDisabled", message));
+                notes.push(ObjectEvent::on(service, "TopologyAwareHintsDisabled", message));
             }
             self.hints.clear();
             return notes;
@@ -76,15 +76,15 @@ impl ServiceEvents {
             notes.push(match outcome {
                 HintOutcome::Given => {
                     let message = format!("Topology Aware Hints has been enabled, addressType: {family}");
-                    Note {
+                    ObjectEvent {
                         warning: false,
-                        ..Note::on(service, Controller::Slices, "TopologyAwareHintsEnabled", message)
+                        ..ObjectEvent::on(service, "TopologyAwareHintsEnabled", message)
                     }
                 }
                 HintOutcome::Withheld(withheld) => {
                     let message =
                         format!("{}: {}, addressType: {family}", withheld.cause.name(), withheld.detail);
-                    Note::on(service, Controller::Slices, "TopologyAwareHintsDisabled", message)
+                    ObjectEvent::on(service, "TopologyAwareHintsDisabled", message)
                 }
             });
         }
@@ -92,7 +92,7 @@ impl ServiceEvents {
     }
 
     /// The Event for a Service in which only some ready endpoints have a zone. Proxies then ignore all of its hints (KEP-3015).
-    fn incomplete_zones(service: &Service, pods: &PodIndex, index: &Index) -> Option<Note> {
+    fn incomplete_zones(service: &Service, pods: &PodIndex, index: &Index) -> Option<ObjectEvent> {
         let by_zone = matches!(service.hinting(), Hinting::Field(Traffic::Close | Traffic::SameZone));
         let (mut ready, mut without_zone) = (0, Vec::new());
         if by_zone && !index.all_nodes_have_zones() {
@@ -116,7 +116,7 @@ impl ServiceEvents {
              have no zone (for example Pod {pod} on Node {node}); label the Node with {}",
             crate::keys::ZONE
         );
-        Some(Note::on(service, Controller::Slices, "TrafficDistributionIncomplete", message))
+        Some(ObjectEvent::on(service, "TrafficDistributionIncomplete", message))
     }
 
     /// Returns the Event about pods that are left out because they lack a Node, if any such pod has not been reported yet. `changed` has
@@ -128,7 +128,7 @@ impl ServiceEvents {
         plan: &SlicePlan,
         changed: Option<&BTreeSet<Text>>,
         warnings: &mut Warnings,
-    ) -> Option<Note> {
+    ) -> Option<ObjectEvent> {
         self.left_out.retain(|pod| changed.is_some_and(|changed| !changed.contains(pod)));
         self.left_out.extend(plan.without_node.iter().cloned());
         let node_of = |pod: &Text| pods.pod_of(&service.name, pod).and_then(|pod| pod.node.as_ref());
@@ -146,6 +146,6 @@ impl ServiceEvents {
             "Error updating Endpoint Slices for Service {namespace}/{name}: skipping Pod {first} for Service \
              {namespace}/{name}: {cause}{more}"
         );
-        Some(Note::on(service, Controller::Slices, "FailedToUpdateEndpointSlices", message))
+        Some(ObjectEvent::on(service, "FailedToUpdateEndpointSlices", message))
     }
 }

@@ -2,12 +2,11 @@
 
 use crate::cache::{NamedPort, Pod, ServicePort, TargetPort};
 use crate::index::Index;
-use crate::target_ports;
 use crate::verdict::{EndpointRules, LeftOut};
 
 /// Returns one line for each pod that is skipped, lacks a named target port, or has several ports with that name.
 #[must_use]
-pub fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
+pub(crate) fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
     let Some(objects) = index.namespace(namespace) else { return Vec::new() };
     let Some(service) = objects.services.get(name) else { return Vec::new() };
     let rules = EndpointRules::new(index, service);
@@ -40,7 +39,7 @@ fn describe_port_problem(port: &ServicePort, pod: &Pod) -> Option<String> {
         pod.named_ports.iter().filter(is_match).skip(1).map(|p| p.number.to_string()).collect();
     let protocol = format!("{:?}", port.protocol).to_uppercase();
     let pod_name = &pod.name;
-    match target_ports::number(port, &pod.named_ports) {
+    match port.target_number(&pod.named_ports) {
         None => Some(format!("{pod_name} has no port {name}/{protocol}")),
         Some(used_number) if !others.is_empty() => Some(format!(
             "{pod_name} has {name}/{protocol} more than once; using {used_number}, ignoring {}",

@@ -7,13 +7,15 @@ use foldhash::HashMap;
 use crate::cache::{Node, Pod, Seconds, Service, Slice};
 use crate::index::topology::Topology;
 use crate::text::Text;
+use crate::verdict::EndpointRules;
 
-/// The objects that a plan depends on, except the pods, which are in the [`Scope`]. This released type cannot gain fields, so a new input
-/// goes into [`EndpointRules`](crate::verdict::EndpointRules).
+/// The objects that a plan depends on, except the pods, which are in the [`Scope`].
 #[derive(Debug)]
 pub struct Inputs<'a> {
     /// The Service.
     pub service: &'a Service,
+    /// The rules by which its pods become endpoints.
+    pub rules: &'a EndpointRules<'a>,
     /// The existing slices whose labels name this Service and this controller. Slices that are being deleted are excluded.
     pub slices: &'a [Arc<Slice>],
     /// The Nodes, by name.

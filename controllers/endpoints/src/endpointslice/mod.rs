@@ -3,9 +3,6 @@
 //! `plan` decides the writes from `inputs`, and `events` decides which Events to emit.
 
 pub(crate) mod events;
-pub mod explain;
+pub(crate) mod explain;
 pub mod inputs;
 pub mod plan;
-
-#[allow(deprecated)]
-pub use crate::compat::endpointslice::{reconcile, state};

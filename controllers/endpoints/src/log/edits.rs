@@ -5,7 +5,7 @@ use std::sync::Arc;
 use service_client::text::Text;
 use service_controllers_runtime::cache::{Slice, SliceManager};
 use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::Home;
+use service_controllers_runtime::index::SliceOwner;
 use service_controllers_runtime::report::format::{SLICE_EDITED, SLICE_REMOVED};
 
 use super::changes::{self, endpoints_of};
@@ -17,7 +17,7 @@ impl Logger<'_> {
     pub(crate) fn slice_changed(
         &mut self,
         namespace: &Text,
-        (manager, service): &Home,
+        (manager, service): &SliceOwner,
         (old, new): (Option<&Arc<Slice>>, Option<&Arc<Slice>>),
         version: u64,
     ) {

@@ -1,6 +1,6 @@
 //! Logs the changes of a Service that no write shows: its deletion, its traffic policies and its port numbers.
 
-use service_client::objects::{TrafficPolicies, WatchedService};
+use service_client::objects::ServiceSpecWire;
 use service_client::text::{Labels, Text};
 use service_controllers_runtime::cache::{Service, TargetPort};
 use service_controllers_runtime::controller::Controller;
@@ -18,7 +18,8 @@ use crate::target_ports;
 /// The fields of a Service that only the proxies act on.
 #[derive(Clone, Debug)]
 pub(super) struct Routing {
-    policies: TrafficPolicies,
+    /// Whether the internal and the external traffic policy are `Local`.
+    local_policies: [bool; 2],
     /// The port numbers, in ascending order.
     ports: Box<[i32]>,
 }
@@ -63,8 +64,8 @@ impl Logger<'_> {
 
     fn log_deletion(&self, (namespace, name): &Name, logged: &ServiceLog) {
         let Some(controller) = self.first_controller() else { return };
-        let mut line = EndpointChanges::default();
-        line.state = Some(ServiceState::Deleted.into());
+        let mut line =
+            EndpointChanges { state: Some(ServiceState::Deleted.into()), ..EndpointChanges::default() };
         let was = logged.verdict.filter(|(was, _)| Some(*was) != line.state);
         line.was = was.map(|(was, _)| was);
         line.was_for = was.map(|(_, since)| since.elapsed());
@@ -98,10 +99,10 @@ impl Logger<'_> {
     }
 
     /// Call this after [`Self::service_changed`], with the fields that the cache omits.
-    pub(crate) fn routing_seen(&mut self, name: &Name, watched: &WatchedService) {
-        let mut ports: Box<[i32]> = watched.service.spec.ports.iter().map(|port| port.port).collect();
+    pub(crate) fn routing_seen(&mut self, name: &Name, spec: &ServiceSpecWire) {
+        let mut ports: Box<[i32]> = spec.ports.iter().map(|port| port.port).collect();
         ports.sort_unstable();
-        let new = Routing { policies: watched.policies, ports };
+        let new = Routing { local_policies: spec.local_policies(), ports };
         let old = self.log.services.get_mut(name).and_then(|logged| logged.routing.replace(new.clone()));
         let (Some(old), Some(id)) = (old, self.first_controller()) else { return };
         let (controller, namespace, service) = (id.name(), &*name.0, &*name.1);
@@ -119,10 +120,10 @@ impl Logger<'_> {
             );
         }
         let policy = |is_local: bool| if is_local { "Local" } else { "Cluster" }.to_owned();
-        let (old, new) = (old.policies, new.policies);
+        let (old, new) = (old.local_policies, new.local_policies);
         if let Some(change) = describe_fields([
-            ("internalTrafficPolicy", [old.is_internal_local, new.is_internal_local].map(policy)),
-            ("externalTrafficPolicy", [old.is_external_local, new.is_external_local].map(policy)),
+            ("internalTrafficPolicy", [old[0], new[0]].map(policy)),
+            ("externalTrafficPolicy", [old[1], new[1]].map(policy)),
         ]) {
             line_of!(
                 id,

@@ -7,11 +7,11 @@ use service_client::text::Text;
 use service_controllers_runtime::cache::{Endpoint, Service, Slice};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::enabled_of;
+use service_controllers_runtime::report::clock::ReconcileId;
 use service_controllers_runtime::report::format::{
     KEEPING_ENDPOINTS, NO_READY_ENDPOINT, STARTED, STATE_CHANGED, STOPPED_KEEPING, ServiceState, Verdict,
     WATCHING, WITHOUT_NODES, event, print_newest, print_readiness,
 };
-use service_controllers_runtime::report::look::ReconcileId;
 use service_controllers_runtime::report::reconcile::EndpointChanges;
 use tokio::time::Instant;
 

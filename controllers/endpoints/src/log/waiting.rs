@@ -298,8 +298,7 @@ impl Logger<'_> {
                 && let Some(reason) = waiting.reason_of(index, service, pod)
                 && let Some(entry) = waiting.entry(pod, &reason)
             {
-                let mut line = EndpointChanges::default();
-                line.waiting = Some(entry);
+                let line = EndpointChanges { waiting: Some(entry), ..EndpointChanges::default() };
                 self.log_without_write(&name, None, line, true);
             }
         }

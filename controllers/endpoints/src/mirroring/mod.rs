@@ -1,6 +1,3 @@
 //! The mirroring controller: the Endpoints of a Service without a selector become slices.
 
 pub mod plan;
-
-#[allow(deprecated)]
-pub use crate::compat::mirroring::{reconcile, state};

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
-use service_client::api::{Answer, RequestError, Resource, Verb};
+use service_client::api::{RequestError, RequestResult, Verb};
 use service_client::objects::{MetaWire, ObjectKind};
 use service_controllers_runtime::cache;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler, WriteTarget};
-use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::events::ObjectEvent;
 
 use crate::context::{Context, requires_read};
 use crate::endpoints::plan::{self, Desired};
@@ -74,7 +74,7 @@ impl Reconciler for EndpointsController {
 
 impl EndpointsController {
     /// Reads the object again if a failed write or a relist has left its state in doubt.
-    async fn refresh(&self, attempt: &Attempt) -> Answer<()> {
+    async fn refresh(&self, attempt: &Attempt) -> RequestResult<()> {
         let key = attempt.key();
         let Some(cached) =
             self.0.update(|state| state.key_state(key).endpoints.begin_read().then(|| state.endpoints(key)))
@@ -143,7 +143,7 @@ impl EndpointsController {
     }
 
     /// Sends a write, and records the response in the overlay. The overlay remembers our own writes until the watch delivers them.
-    async fn write(&self, attempt: &Attempt, planned: &PlannedWrite) -> Answer<()> {
+    async fn write(&self, attempt: &Attempt, planned: &PlannedWrite) -> RequestResult<()> {
         let key @ Key { namespace, name, .. } = attempt.key();
         let (verb, old, (ready, not_ready)) = match planned {
             PlannedWrite::Put { old: None, desired, .. } => (Verb::Create, None, desired.addresses()),
@@ -153,7 +153,7 @@ impl EndpointsController {
             PlannedWrite::Delete(old) => (Verb::Delete, Some(old), (0, 0)),
         };
         let encode = |content_type| match planned {
-            PlannedWrite::Put { new, desired, .. } => requests::put_as(
+            PlannedWrite::Put { new, desired, .. } => requests::put(
                 content_type,
                 namespace,
                 name,
@@ -166,7 +166,7 @@ impl EndpointsController {
         };
         attempt.wrote_addresses(ready, not_ready);
         self.0.state.lock().key_state(key).endpoints.begin();
-        let target = WriteTarget::new(verb, Resource::Endpoints, name, old.map(|old| old.version));
+        let target = WriteTarget::new(verb, ObjectKind::Endpoints, name, old.map(|old| old.version));
         let response = attempt.write(target, self.0.api.store(&encode), |stored, written| {
             written.after = (verb != Verb::Delete).then(|| cache::version(stored));
         });
@@ -177,7 +177,7 @@ impl EndpointsController {
             state.end_requests(key);
             if let (Err(error), Some(service)) = (&result, state.index.service(namespace, name)) {
                 let (reason, message) = failure_event(verb, key, error);
-                attempt.emit_on_failure(Note::on(service, key.controller, reason, message));
+                attempt.emit_on_failure(ObjectEvent::on(service, reason, message));
             }
             result
         })
@@ -204,8 +204,8 @@ fn record_response(
     state: &mut State,
     key: &Key,
     planned: &PlannedWrite,
-    response: Answer<MetaWire>,
-) -> Answer<()> {
+    response: RequestResult<MetaWire>,
+) -> RequestResult<()> {
     match (planned, response) {
         (PlannedWrite::Put { new, .. }, Ok(metadata)) => {
             // The metadata comes from the response, because admission may have added to it.

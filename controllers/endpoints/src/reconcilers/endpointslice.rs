@@ -9,9 +9,9 @@ use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::index::{Index, Namespace};
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::format::FOUND_CHANGES;
 use service_controllers_runtime::report::metrics::Planned;
-use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
 
 use crate::context::Context;
@@ -129,6 +129,7 @@ impl SliceController {
         let live: Vec<Arc<Slice>> = slices.iter().filter(|slice| !slice.deleting).cloned().collect();
         let inputs = Inputs {
             service,
+            rules: &rules,
             slices: &live,
             nodes: &index.nodes,
             topology: &index.topology_for(&rules),
@@ -143,8 +144,8 @@ impl SliceController {
         let plan = changed_pods
             .as_ref()
             .filter(|_| slices_match_cache)
-            .and_then(|changed| incremental_plan(&inputs, &rules, namespace, changed))
-            .unwrap_or_else(|| full_plan(&inputs, &rules, namespace));
+            .and_then(|changed| incremental_plan(&inputs, namespace, changed))
+            .unwrap_or_else(|| full_plan(&inputs, namespace));
 
         let events = service_state.slice_events.for_plan(
             service,
@@ -202,12 +203,12 @@ impl SliceController {
 }
 
 impl LostSelector {
-    fn event(&self) -> Note {
+    fn event(&self) -> ObjectEvent {
         let message = "The selector was removed, so the addresses that are mirrored from the Endpoints object have replaced the \
                        pods that it does not list";
-        Note {
+        ObjectEvent {
             warning: false,
-            ..Note::on(&self.service, Controller::Slices, "SelectorRemoved", message.to_owned())
+            ..ObjectEvent::on(&self.service, "SelectorRemoved", message.to_owned())
         }
     }
 }
@@ -225,7 +226,7 @@ impl PlannedWrites {
         slices: &[Arc<Slice>],
         mirror: &[Arc<Slice>],
     ) -> Self {
-        let plan = plan::without_selector_in(index, service, slices, mirror);
+        let plan = plan::without_selector(index, service, slices, mirror);
         let lost_selector = (!plan.writes.is_empty())
             .then(|| LostSelector { service: Arc::clone(service), mirror: mirror.to_vec() });
         Self { lost_selector, ..Self::new(plan, service) }
@@ -235,7 +236,6 @@ impl PlannedWrites {
 /// Plans only the `changed` pods. Returns `None` if the result depends on the other pods too.
 fn incremental_plan(
     inputs: &Inputs<'_>,
-    rules: &EndpointRules<'_>,
     namespace: &Namespace,
     changed: &BTreeSet<Text>,
 ) -> Option<SlicePlan> {
@@ -246,13 +246,13 @@ fn incremental_plan(
     let touched = namespace.slices.get(service)?.holding(changed.iter())?;
     let changed =
         changed.iter().map(|name| (name.clone(), pods.pod_of(service, name).map(Arc::as_ref))).collect();
-    plan::with_rules(inputs, rules, &Scope::Pods { changed, touched })
+    plan::plan(inputs, &Scope::Pods { changed, touched })
 }
 
-fn full_plan(inputs: &Inputs<'_>, rules: &EndpointRules<'_>, namespace: &Namespace) -> SlicePlan {
+fn full_plan(inputs: &Inputs<'_>, namespace: &Namespace) -> SlicePlan {
     let pods = namespace.pods.pods_of(&inputs.service.name).map(Arc::as_ref).collect();
     // Only an incremental plan can be `None`.
-    plan::with_rules(inputs, rules, &Scope::All(pods)).unwrap_or_default()
+    plan::plan(inputs, &Scope::All(pods)).unwrap_or_default()
 }
 
 fn log_pods_left_out(index: &Index, service: &Service) {

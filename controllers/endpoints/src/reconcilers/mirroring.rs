@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use service_client::api::Answer;
+use service_client::api::RequestResult;
 use service_client::objects::ObjectKind;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::format::FOUND_CHANGES;
 use service_controllers_runtime::report::metrics::Planned;
-use service_controllers_runtime::report::note::Note;
 
 use crate::context::Context;
 use crate::mirroring::plan::{self, MirrorPlan};
@@ -64,7 +64,7 @@ impl Reconciler for MirrorController {
 }
 
 impl MirrorController {
-    async fn source(&self, attempt: &Attempt) -> Answer<Source> {
+    async fn source(&self, attempt: &Attempt) -> RequestResult<Source> {
         match self.cached_source(attempt.key()) {
             // The cache drops the addresses of objects that the Endpoints controller wrote. Such an object is mirrored after its Service
             // loses its selector, so its addresses have to be read from the API server.
@@ -133,17 +133,16 @@ pub(crate) fn warnings(
     endpoints: &EndpointsObject,
     (excess, invalid): (usize, usize),
     max: usize,
-) -> Vec<Note> {
-    let warning = |reason, message| Note {
-        kind: "Endpoints",
-        api_version: "v1",
+) -> Vec<ObjectEvent> {
+    let warning = |reason, message| ObjectEvent {
+        kind: "Endpoints".into(),
+        api_version: "v1".into(),
         namespace: key.namespace.clone(),
         name: key.name.clone(),
         uid: endpoints.uid.clone(),
         warning: true,
         reason,
         message,
-        controller: Controller::Mirrors,
     };
     let mut warnings = Vec::new();
     if invalid > 0 {

@@ -4,10 +4,11 @@ use serde::Serialize;
 use service_client::protobuf::ContentType;
 
 use super::{Meta, delete_body, protobuf};
-use crate::api::{Resource, Verb, Write};
+use crate::api::{Verb, Write};
 use crate::index::endpoints::EndpointsObject;
 use crate::subsets::{Subset, SubsetsBody};
 use crate::text::{Labels, Text};
+use service_client::objects::ObjectKind;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -21,7 +22,7 @@ struct Body<'a> {
 fn request(verb: Verb, namespace: &Text, name: Option<&Text>, body: Vec<u8>) -> Write {
     Write {
         verb,
-        resource: Resource::Endpoints,
+        resource: ObjectKind::Endpoints,
         namespace: Some(namespace.clone()),
         name: name.cloned(),
         status: false,
@@ -34,18 +35,6 @@ fn request(verb: Verb, namespace: &Text, name: Option<&Text>, body: Vec<u8>) -> 
 /// # Errors
 /// If the object cannot be serialized as JSON. That does not happen with data that was decoded from JSON.
 pub fn put(
-    namespace: &Text,
-    name: &Text,
-    existing: Option<&EndpointsObject>,
-    labels: &Labels,
-    annotations: &Labels,
-    subsets: &[Subset],
-) -> Result<Write, serde_json::Error> {
-    put_as(ContentType::Json, namespace, name, existing, labels, annotations, subsets)
-}
-
-/// Like [`put`], but encodes the object as `content_type`.
-pub fn put_as(
     content_type: ContentType,
     namespace: &Text,
     name: &Text,
@@ -79,6 +68,10 @@ pub fn put_as(
 ///
 /// # Errors
 /// As for [`put`].
-pub fn delete(namespace: &Text, name: &Text, existing: &EndpointsObject) -> Result<Write, serde_json::Error> {
+pub(crate) fn delete(
+    namespace: &Text,
+    name: &Text,
+    existing: &EndpointsObject,
+) -> Result<Write, serde_json::Error> {
     Ok(request(Verb::Delete, namespace, Some(name), delete_body(&existing.uid)?))
 }

@@ -6,9 +6,10 @@ use serde::{Serialize, Serializer};
 use service_client::protobuf::ContentType;
 
 use super::{Meta, delete_body, protobuf};
-use crate::api::{Resource, Verb, Write};
+use crate::api::{Verb, Write};
 use crate::cache::{AddressType, Endpoint, Hints, Ports, RefBody, Slice};
 use crate::text::{Address, Text};
+use service_client::objects::ObjectKind;
 
 /// A write of a slice.
 #[derive(Clone, Debug)]
@@ -41,12 +42,7 @@ impl SliceWrite {
 ///
 /// # Errors
 /// If the slice cannot be serialized as JSON. That does not happen with data that was decoded from JSON.
-pub fn request(namespace: &Text, write: &SliceWrite) -> Result<Write, serde_json::Error> {
-    request_as(ContentType::Json, namespace, write)
-}
-
-/// Like [`request`], but encodes the slice as `content_type`.
-pub fn request_as(
+pub fn request(
     content_type: ContentType,
     namespace: &Text,
     write: &SliceWrite,
@@ -60,7 +56,7 @@ pub fn request_as(
     };
     Ok(Write {
         verb,
-        resource: Resource::Slices,
+        resource: ObjectKind::Slices,
         namespace: Some(namespace.clone()),
         name: name.cloned(),
         status: false,

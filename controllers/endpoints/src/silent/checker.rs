@@ -11,9 +11,9 @@ use service_client::keys::{NODE_ANSWERS, NODE_SILENT};
 use service_client::objects::NodeLeaseSpec;
 use service_client::text::Text;
 use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::events::Reporter;
 use service_controllers_runtime::report::metrics::LastLogged;
-use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::sockets;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until};
@@ -194,18 +194,17 @@ impl Checker {
         } else {
             (NODE_ANSWERS, "The Node is no longer silent".to_owned())
         };
-        let note = Note {
-            kind: "Node",
-            api_version: "v1",
+        let note = ObjectEvent {
+            kind: "Node".into(),
+            api_version: "v1".into(),
             namespace: Text::default(),
             name: node.clone(),
             uid: uid.clone(),
             warning: is_silent,
             reason,
             message,
-            controller,
         };
-        self.events.send(note, None);
+        self.events.send(controller, note, None);
         true
     }
 }

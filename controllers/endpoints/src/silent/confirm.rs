@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde::Deserialize;
-use service_client::api::Answer;
+use service_client::api::RequestResult;
 use service_client::objects::NodeLease;
 
 use super::connection::Unaccepted;
@@ -29,7 +29,7 @@ pub(super) fn lease_path(node: &str) -> String {
 }
 
 /// Whether the response to [`lease_path`] shows that the Lease was not renewed after `renew_time`.
-pub(super) fn is_last_renewal(response: Answer<Bytes>, renew_time: Option<&str>) -> bool {
+pub(super) fn is_last_renewal(response: RequestResult<Bytes>, renew_time: Option<&str>) -> bool {
     #[derive(Deserialize)]
     struct List {
         items: [NodeLease; 1],
@@ -46,23 +46,23 @@ mod tests {
     use service_client::api::RequestError;
 
     use super::super::connection::answer;
-    use super::super::silence::Answer;
+    use super::super::silence::CheckResult;
     use super::*;
 
     const OVERDUE: &str = r#"{"items": [{"spec": {"renewTime": "1"}}]}"#;
 
     #[rstest::rstest]
-    #[case::dead(&[false, false], Some(OVERDUE), Answer::None)]
-    #[case::alive(&[true], None, Answer::Accepted)]
-    #[case::cut_off(&[false], None, Answer::Undecided)]
-    #[case::missed_renewal(&[false], Some(r#"{"items": [{"spec": {"renewTime": "2"}}]}"#), Answer::Undecided)]
-    #[case::deleted_lease(&[false], Some(r#"{"items": []}"#), Answer::Undecided)]
-    #[case::cut_has_ended(&[false, true], Some(OVERDUE), Answer::Accepted)]
+    #[case::dead(&[false, false], Some(OVERDUE), CheckResult::None)]
+    #[case::alive(&[true], None, CheckResult::Accepted)]
+    #[case::cut_off(&[false], None, CheckResult::Undecided)]
+    #[case::missed_renewal(&[false], Some(r#"{"items": [{"spec": {"renewTime": "2"}}]}"#), CheckResult::Undecided)]
+    #[case::deleted_lease(&[false], Some(r#"{"items": []}"#), CheckResult::Undecided)]
+    #[case::cut_has_ended(&[false, true], Some(OVERDUE), CheckResult::Accepted)]
     #[tokio::test]
     async fn a_missing_answer_counts_only_if_the_api_server_confirms_it(
         #[case] accepts: &[bool],
         #[case] leases: Option<&'static str>,
-        #[case] expected: Answer,
+        #[case] expected: CheckResult,
     ) {
         let accepts = RefCell::new(accepts.iter());
         let connect = || async {

@@ -9,7 +9,7 @@ use socket2::SockRef;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
-use super::silence::Answer;
+use super::silence::CheckResult;
 
 /// A check sends one packet. It is repeated before its failure has any effect.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,12 +30,14 @@ pub(super) enum Unaccepted {
 }
 
 /// What the result of a check says about the Node.
-pub(super) const fn answer(result: &Result<(), Unaccepted>) -> Answer {
+pub(super) const fn answer(result: &Result<(), Unaccepted>) -> CheckResult {
     match result {
-        Ok(()) => Answer::Accepted,
-        Err(Unaccepted::Refused) => Answer::Refused,
-        Err(Unaccepted::Unreachable(_)) => Answer::None,
-        Err(Unaccepted::NoAddress | Unaccepted::NotSent(_) | Unaccepted::Unconfirmed) => Answer::Undecided,
+        Ok(()) => CheckResult::Accepted,
+        Err(Unaccepted::Refused) => CheckResult::Refused,
+        Err(Unaccepted::Unreachable(_)) => CheckResult::None,
+        Err(Unaccepted::NoAddress | Unaccepted::NotSent(_) | Unaccepted::Unconfirmed) => {
+            CheckResult::Undecided
+        }
     }
 }
 

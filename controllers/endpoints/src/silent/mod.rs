@@ -18,7 +18,7 @@ use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::Index;
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, WorkItem};
-use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 use service_controllers_runtime::startup::Runtime;
 use tokio::task::JoinSet;
@@ -56,7 +56,7 @@ pub(crate) fn start(runtime: &mut Runtime, context: Arc<Context>) {
 
 impl State {
     pub(crate) fn set_silent(&mut self, node: &Text, is_silent: bool) {
-        let urgency = if is_silent { Urgency::REMOVAL } else { Urgency::Now };
+        let urgency = if is_silent { Urgency::Removal } else { Urgency::Now };
         for (namespace, service) in self.index.set_silent(node, is_silent) {
             for controller in [Controller::Slices, Controller::Endpoints] {
                 let key = Key::new(controller, &namespace, &service);
@@ -78,7 +78,7 @@ pub(crate) fn warn_of_traffic(attempt: &Attempt, index: &Index, rules: &Endpoint
         .namespace(&service.namespace)
         .into_iter()
         .flat_map(|objects| objects.pods.pods_of(&service.name));
-    let why = if !index.is_never_withdrawn(service) {
+    let why = if !service.is_never_withdrawn() {
         "too few other pods would remain"
     } else if pods.any(|pod| pod.ready && pod.node.as_deref().is_some_and(|node| !index.is_silent(node))) {
         return;
@@ -89,7 +89,7 @@ pub(crate) fn warn_of_traffic(attempt: &Attempt, index: &Index, rules: &Endpoint
     let message = format!(
         "Traffic still goes to pods on silent Nodes, such as Pod {name} on Node {node}, because {why}. They may be dead; repair or delete their Nodes"
     );
-    attempt.warn(Note::on(service, Controller::Slices, "EndpointsOnSilentNode", message), ());
+    attempt.warn(ObjectEvent::on(service, "EndpointsOnSilentNode", message), ());
 }
 
 /// Shadow mode and `diff` check no Node, so they report the pods that they assume to be withdrawn.
@@ -99,6 +99,6 @@ pub(crate) fn warn_of_assumption(attempt: &Attempt, rules: &EndpointRules<'_>) {
         let message = format!(
             "Pod {name} is Ready but does not serve, so it was possibly withdrawn because its Node {node} is silent"
         );
-        attempt.warn(Note::on(rules.service, Controller::Slices, "PossiblyWithdrawn", message), node);
+        attempt.warn(ObjectEvent::on(rules.service, "PossiblyWithdrawn", message), node);
     }
 }

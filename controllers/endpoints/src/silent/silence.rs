@@ -20,7 +20,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of a TCP connection to a kubelet's port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum CheckResult {
     Accepted,
     Refused,
     /// The connection timed out, or the host is unreachable.
@@ -68,20 +68,21 @@ impl Silence {
     }
 
     /// Records the check that was due. `address` is `None` if the Node was deleted, or has no address that may be checked.
-    pub(super) fn checked(&mut self, now: Instant, address: Option<SocketAddr>, answer: Answer) {
+    pub(super) fn checked(&mut self, now: Instant, address: Option<SocketAddr>, answer: CheckResult) {
         let (Some((overdue_at, interval)), Some(due)) = (self.overdue, self.next_check) else { return };
         if self.answered.is_none() {
-            if matches!(answer, Answer::Accepted | Answer::Refused) {
+            if matches!(answer, CheckResult::Accepted | CheckResult::Refused) {
                 self.answered = address;
                 self.next_check = Some(overdue_at);
             } else {
                 self.next_check = (now < overdue_at).then(|| (due + REPEAT_INTERVAL).clamp(now, overdue_at));
             }
-            self.is_unprotected = answer != Answer::Accepted && self.next_check.is_some();
+            self.is_unprotected = answer != CheckResult::Accepted && self.next_check.is_some();
         } else if address == self.answered || (address.is_none() && self.is_silent) {
-            self.is_silent = answer == Answer::None || (self.is_silent && answer != Answer::Accepted);
-            if answer != Answer::Undecided {
-                self.is_refusing = self.is_silent && answer == Answer::Refused;
+            self.is_silent =
+                answer == CheckResult::None || (self.is_silent && answer != CheckResult::Accepted);
+            if answer != CheckResult::Undecided {
+                self.is_refusing = self.is_silent && answer == CheckResult::Refused;
             }
             self.is_unprotected = false;
             self.next_check = Some(now.max(due + interval));
@@ -127,10 +128,10 @@ mod tests {
         let (mut silence, mut now, mut port) = (Silence::default(), Instant::now(), Some(10250));
         let states = events.chars().map(|event| {
             let answers = [
-                ('a', Answer::Accepted),
-                ('r', Answer::Refused),
-                ('-', Answer::None),
-                ('?', Answer::Undecided),
+                ('a', CheckResult::Accepted),
+                ('r', CheckResult::Refused),
+                ('-', CheckResult::None),
+                ('?', CheckResult::Undecided),
             ];
             if let Some((_, answer)) = answers.into_iter().find(|(letter, _)| *letter == event) {
                 now = silence.next_check.unwrap();
@@ -154,11 +155,12 @@ mod tests {
     fn a_node_is_checked_until_it_answers_and_then_every_eleven_seconds() {
         let (mut silence, start) = (Silence::default(), Instant::now());
         silence.renewed(start, Some(40));
-        let due = [Answer::None, Answer::Accepted, Answer::None, Answer::None].map(|answer| {
-            let due = silence.next_check.unwrap();
-            silence.checked(due + Duration::from_secs(1), Some(([192, 0, 2, 1], 10250).into()), answer);
-            (due - start).as_secs()
-        });
+        let due =
+            [CheckResult::None, CheckResult::Accepted, CheckResult::None, CheckResult::None].map(|answer| {
+                let due = silence.next_check.unwrap();
+                silence.checked(due + Duration::from_secs(1), Some(([192, 0, 2, 1], 10250).into()), answer);
+                (due - start).as_secs()
+            });
         assert_eq!(due, [0, 2, 11, 22]);
     }
 }

@@ -7,16 +7,17 @@ pub(crate) use order::changes_traffic;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use service_client::api::{Answer, RequestError, Resource, Verb};
+use service_client::api::{RequestError, RequestResult, Verb};
+use service_client::objects::ObjectKind;
 use service_client::objects::{MetaWire, SliceWire};
 use service_controllers_runtime::cache::{self, Slice, SliceManager};
 use service_controllers_runtime::reconcile::{Attempt, WriteTarget};
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::metrics::Planned;
-use service_controllers_runtime::report::note::Note;
 
 use crate::context::{Context, requires_read};
 use crate::key_state::manager;
-use crate::requests::slices::{SliceWrite, request_as};
+use crate::requests::slices::{SliceWrite, request};
 
 /// How many writes of one Service are in flight at a time. Each write occupies a seat (a concurrency slot of API Priority and Fairness)
 /// while admission runs.
@@ -28,7 +29,7 @@ impl Context {
         &self,
         attempt: &Attempt,
         manager: SliceManager,
-    ) -> Answer<Vec<Arc<Slice>>> {
+    ) -> RequestResult<Vec<Arc<Slice>>> {
         let key = attempt.key();
         let found =
             attempt.read("list", "endpointslices", self.api.slices_of(&key.namespace, &key.name)).await?;
@@ -38,7 +39,7 @@ impl Context {
     }
 
     /// Reads the slices again if a failed write or a relist has left their state in doubt.
-    pub(crate) async fn refresh_slices(&self, attempt: &Attempt) -> Answer<()> {
+    pub(crate) async fn refresh_slices(&self, attempt: &Attempt) -> RequestResult<()> {
         let key = attempt.key();
         let Some(cached) =
             self.update(|state| state.key_state(key).slices.begin_read().then(|| state.slices(key)))
@@ -72,7 +73,7 @@ impl Context {
         writes: Vec<SliceWrite>,
         planned: &Planned,
         capacity: usize,
-    ) -> Answer<()> {
+    ) -> RequestResult<()> {
         if writes.is_empty() {
             self.state.lock().log().nothing_to_write(attempt.key(), attempt.id());
             return Ok(());
@@ -125,19 +126,19 @@ impl Context {
         {
             let message =
                 format!("Error updating Endpoint Slices for Service {}/{}: {error}", key.namespace, key.name);
-            attempt.emit_on_failure(Note::on(
-                service,
-                key.controller,
-                "FailedToUpdateEndpointSlices",
-                message,
-            ));
+            attempt.emit_on_failure(ObjectEvent::on(service, "FailedToUpdateEndpointSlices", message));
         }
         result
     }
 
     /// Sends one write, and records the response in the overlay. The overlay remembers our own writes until the watch delivers them.
     /// `is_single_update` means that this write is an update and the only write of its plan.
-    async fn write_slice(&self, attempt: &Attempt, write: &SliceWrite, is_single_update: bool) -> Answer<()> {
+    async fn write_slice(
+        &self,
+        attempt: &Attempt,
+        write: &SliceWrite,
+        is_single_update: bool,
+    ) -> RequestResult<()> {
         let key = attempt.key();
         let (verb, old, new) = match write {
             SliceWrite::Create(new) => (Verb::Create, None, Some(new)),
@@ -146,11 +147,11 @@ impl Context {
         };
         let target = WriteTarget::new(
             verb,
-            Resource::Slices,
+            ObjectKind::Slices,
             old.map_or("", |old| &old.name),
             old.map(|old| old.version),
         );
-        let encode = |content_type| request_as(content_type, &key.namespace, write);
+        let encode = |content_type| request(content_type, &key.namespace, write);
         let response = attempt.write(target, self.api.store(&encode), |stored: &MetaWire, written| {
             if let Some(new) = new {
                 written.name.clone_from(&stored.name);

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use futures::channel::oneshot::{self, Sender};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use service_client::api::{Answer, ApiServer, Reply, RequestError, Write};
+use service_client::api::{RequestError, RequestResult, Write};
 use service_client::objects::{EndpointsWire, MetaWire, SliceWire};
 use service_client::protobuf::ContentType;
 use service_controllers_runtime::controller::{Controller, Key};
@@ -17,7 +17,7 @@ use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, Reconciler, WorkItem};
 use service_controllers_runtime::report::metrics::Metrics;
 use service_controllers_runtime::report::reconcile::Listeners;
-use service_controllers_runtime::report::trigger::{Event, Trigger};
+use service_controllers_runtime::report::trigger::Event;
 use service_controllers_runtime::report::warnings::Warnings;
 
 use super::server::Sim;
@@ -37,10 +37,10 @@ pub(super) struct Outbox {
 
 #[derive(Debug)]
 enum Request {
-    Write(Write, Sender<Answer<MetaWire>>),
-    Service(Sender<Answer<Bytes>>),
-    Slices(Sender<Answer<Vec<SliceWire>>>),
-    Endpoints(Sender<Answer<EndpointsWire>>),
+    Write(Write, Sender<RequestResult<MetaWire>>),
+    Service(Sender<RequestResult<Bytes>>),
+    Slices(Sender<RequestResult<Vec<SliceWire>>>),
+    Endpoints(Sender<RequestResult<EndpointsWire>>),
 }
 
 impl Outbox {
@@ -62,30 +62,20 @@ impl Outbox {
 }
 
 impl Server for Outbox {
-    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>> {
+    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, RequestResult<MetaWire>> {
         self.send(|sender| Request::Write(encode(ContentType::Json).unwrap(), sender))
     }
 
-    fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>> {
+    fn get(&self, path: String) -> BoxFuture<'_, RequestResult<Bytes>> {
         assert!(path.contains("/services?"), "unexpected read of {path}");
         self.send(Request::Service)
     }
-}
 
-impl ApiServer for Outbox {
-    fn write<'a>(&'a self, _: &'a Write) -> BoxFuture<'a, Answer<Reply>> {
-        panic!("unexpected call of `ApiServer::write`: the controllers use it only for Events")
-    }
-
-    fn slices_of<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Answer<Vec<SliceWire>>> {
+    fn slices_of<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, RequestResult<Vec<SliceWire>>> {
         self.send(Request::Slices)
     }
 
-    fn slice<'a>(&'a self, _: &'a str, name: &'a str) -> BoxFuture<'a, Answer<Option<SliceWire>>> {
-        panic!("unexpected read of the slice {name}: the controllers only list slices")
-    }
-
-    fn endpoints<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Answer<EndpointsWire>> {
+    fn endpoints<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, RequestResult<EndpointsWire>> {
         self.send(Request::Endpoints)
     }
 }
@@ -135,8 +125,7 @@ impl Sim {
     /// Reconciles a key, and enqueues it again if that fails. If the controller requests a later reconcile, returns the delay.
     pub(crate) fn reconcile(&mut self, key: &Key) -> Option<Duration> {
         thread_local!(static METRICS: Metrics = Metrics::default());
-        let attempt = METRICS
-            .with(|metrics| Attempt::new(key.clone(), Trigger::default(), metrics, &Listeners::default()));
+        let attempt = METRICS.with(|metrics| Attempt::new(key.clone(), metrics, &Listeners::default()));
         *attempt.warnings() = self.outbox.warnings.lock().remove(key).unwrap_or_default();
         // No time passes in these tests, so a series of manual edits would be mistaken for a conflicting controller.
         if let Some(state) = self.context.state.lock().keys.get_mut(key) {

@@ -196,7 +196,7 @@ fn a_kept_pod_leaves_urgently(#[case] status: Status, #[case] is_serving: bool) 
     let mut sim = sim_with(&[Unconfirmed]);
     apply(&sim, pod(0, status));
     for (key, urgency) in sim.take_work() {
-        assert_eq!(urgency, Urgency::REMOVAL);
+        assert_eq!(urgency, Urgency::Removal);
         sim.reconcile(&key);
     }
     let conditions = &sim.slices_of("web").next().unwrap().endpoints[0].conditions;

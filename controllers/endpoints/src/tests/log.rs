@@ -4,7 +4,6 @@ use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::reconcile::Attempt;
 use service_controllers_runtime::report::metrics::Metrics;
 use service_controllers_runtime::report::reconcile::Listeners;
-use service_controllers_runtime::report::trigger::Trigger;
 
 use super::objects::sim_with_two_pods;
 use super::server::WriteOutcome;
@@ -23,7 +22,7 @@ fn unlogged_changes_reports_a_failed_write_once_if_it_was_stored() {
         sim.set_ready("p1", false);
         sim.write_outcomes.push(outcome);
         sim.reconcile(&key());
-        let attempt = Attempt::new(key(), Trigger::default(), &Metrics::default(), &Listeners::default());
+        let attempt = Attempt::new(key(), &Metrics::default(), &Listeners::default());
         let state = &mut *sim.context.state.lock();
         let slices = state.slices(&key());
         let found = state.log().unlogged_changes(&attempt, &slices);

@@ -41,7 +41,7 @@ fn custom_endpoints_are_mirrored_immediately_and_repairs_are_debounced() {
     let mut edited = only_slice(&sim, "custom").clone();
     edited.endpoints.clear();
     sim.put_slice_as_other_client(edited);
-    assert_eq!(urgencies(&mut sim), [Urgency::DEBOUNCED], "the repair is debounced");
+    assert_eq!(urgencies(&mut sim), [Urgency::Debounced], "the repair is debounced");
 }
 
 #[test]

@@ -18,7 +18,6 @@ pub(crate) fn service_without_selector(name: &str) -> ServiceWire {
 pub(crate) fn endpoints(name: &str, ips: &[&str]) -> EndpointsWire {
     let address = |ip: &&str| AddressWire { ip: (*ip).into(), ..AddressWire::default() };
     EndpointsWire {
-        kind: service_client::objects::KindWire::default(),
         metadata: MetaWire {
             name: name.into(),
             namespace: "default".into(),

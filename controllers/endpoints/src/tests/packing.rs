@@ -172,7 +172,6 @@ fn slice_object(index: usize, existing: &ExistingSlice) -> SliceWire {
         ..PortWire::default()
     };
     SliceWire {
-        kind: service_client::objects::KindWire::default(),
         metadata: MetaWire {
             name: format!("existing-{index}"),
             namespace: "default".into(),

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use service_client::api::{Answer, RequestError, Resource, Verb, Write};
+use service_client::api::{RequestError, RequestResult, Verb, Write};
 use service_client::objects::{
     ConditionWire, ContainerPortWire, ContainerWire, EndpointsWire, IdentityWire, IntOrText, IpWire,
     MetaWire, NodeWire, ObjectKind, Pairs, PodMetaWire, PodSpecWire, PodStatusWire, PodWire, ServicePortWire,
-    ServiceSpecWire, ServiceWire, SliceWire, TrafficPolicies,
+    ServiceSpecWire, ServiceWire, SliceWire,
 };
-use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::events::ObjectEvent;
 
 use super::driver::Outbox;
 use crate::context::Context;
@@ -56,7 +56,7 @@ pub(crate) struct Sim {
     pub(crate) rejected: usize,
     /// The number of stored writes, by resource and verb.
     pub(crate) writes: BTreeMap<(&'static str, &'static str), usize>,
-    pub(crate) events: Vec<Note>,
+    pub(crate) events: Vec<ObjectEvent>,
     version: u64,
 }
 
@@ -231,7 +231,7 @@ impl Sim {
     }
 
     pub(crate) fn service(&mut self, service: ServiceWire) {
-        self.context.update(|state| state.apply_service(&service, TrafficPolicies::default()));
+        self.context.update(|state| state.apply_service(&service));
         self.services.insert(service.metadata.name.clone(), service);
     }
 
@@ -337,16 +337,14 @@ impl Sim {
         self.context = self.outbox.new_process(self.context.max_per_slice, addresses);
         self.interrupt_watches();
         self.context.update(|state| {
-            self.services
-                .values()
-                .for_each(|service| state.apply_service(service, TrafficPolicies::default()));
+            self.services.values().for_each(|service| state.apply_service(service));
             self.nodes.values().for_each(|node| state.apply_node(node));
             self.pods.values().for_each(|pod| state.apply_pod(pod));
         });
         self.start_controllers();
     }
 
-    pub(super) fn write(&mut self, write: &Write) -> Answer<MetaWire> {
+    pub(super) fn write(&mut self, write: &Write) -> RequestResult<MetaWire> {
         let outcome = self.write_outcomes.pop().unwrap_or(WriteOutcome::Stored);
         match outcome {
             WriteOutcome::Stored | WriteOutcome::ResponseLost => {}
@@ -362,10 +360,10 @@ impl Sim {
         }
     }
 
-    fn execute(&mut self, write: &Write) -> Answer<MetaWire> {
+    fn execute(&mut self, write: &Write) -> RequestResult<MetaWire> {
         self.version += 1;
         let (name, version) = (write.name.as_deref().unwrap_or_default(), self.version.to_string());
-        let is_slice = write.resource == Resource::Slices;
+        let is_slice = write.resource == ObjectKind::Slices;
         let stored = if is_slice {
             self.slices.get(name).map(|slice| &slice.metadata)
         } else {
@@ -380,17 +378,17 @@ impl Sim {
         } else {
             self.execute_endpoints(write, name, &version)?
         };
-        *self.writes.entry((write.resource.plural(), write.verb.name())).or_default() += 1;
+        *self.writes.entry((write.resource.resource(), write.verb.name())).or_default() += 1;
         Ok(stored)
     }
 
-    fn admission(&self, verb: Verb, metadata: &mut MetaWire) -> Answer<()> {
+    fn admission(&self, verb: Verb, metadata: &mut MetaWire) -> RequestResult<()> {
         (self.admit)(verb, metadata)
             .then_some(())
             .ok_or(RequestError::Rejected { code: 403, message: "denied".into() })
     }
 
-    fn execute_slice(&mut self, write: &Write, name: &str, version: &str) -> Answer<MetaWire> {
+    fn execute_slice(&mut self, write: &Write, name: &str, version: &str) -> RequestResult<MetaWire> {
         let old = self.slices.get(name).cloned();
         if write.verb == Verb::Delete {
             let old = self.slices.remove(name).ok_or_else(|| RequestError::NotFound(name.into()))?;
@@ -415,7 +413,7 @@ impl Sim {
         Ok(slice.metadata)
     }
 
-    fn execute_endpoints(&mut self, write: &Write, name: &str, version: &str) -> Answer<MetaWire> {
+    fn execute_endpoints(&mut self, write: &Write, name: &str, version: &str) -> RequestResult<MetaWire> {
         if write.verb == Verb::Delete {
             let old = self.endpoints.remove(name).ok_or_else(|| RequestError::NotFound(name.into()))?;
             self.emit(PendingEvent::EndpointsGone(old.metadata.clone()));

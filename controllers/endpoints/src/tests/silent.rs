@@ -194,7 +194,7 @@ fn an_exempt_service_gets_its_pods_back(#[case] mut spec: Value) {
     spec["ports"] = json!([{"name": "http", "port": 80, "targetPort": "http"}]);
     let metadata = json!({"namespace": "default", "name": "web", "uid": sim.services["web"].metadata.uid});
     sim.context.update(|state| {
-        state.apply_watched_service(&from_value(json!({"metadata": metadata, "spec": spec})).unwrap());
+        state.apply_service(&from_value(json!({"metadata": metadata, "spec": spec})).unwrap());
     });
     sim.settle();
     assert_eq!(ready_in_slices(&sim), ["p0", "p1"]);
@@ -206,7 +206,7 @@ fn a_withdrawal_is_urgent_but_waits_until_the_other_pod_is_published() {
     sim.admit = |verb, _| verb != Verb::Create;
     sim.after_write = |sim| assert!(!ready_in_slices(sim).is_empty());
     sim.context.update(|state| state.set_silent(&"host-0".into(), true));
-    assert!(sim.take_work().iter().all(|(_, urgency)| *urgency == Urgency::REMOVAL));
+    assert!(sim.take_work().iter().all(|(_, urgency)| *urgency == Urgency::Removal));
     set(&mut sim, 1, Ready, true);
     set(&mut sim, 2, Ready, false);
     (0..4).for_each(|choice| sim.reconcile_one(choice));

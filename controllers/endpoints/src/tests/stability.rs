@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rstest::rstest;
 use service_client::keys;
-use service_client::objects::{EndpointsWire, IntOrText, ServiceWire, TrafficPolicies};
+use service_client::objects::{EndpointsWire, IntOrText, ServiceWire};
 use service_controllers_runtime::controller::{Controller, Key};
 
 use super::objects::{endpoints, only_slice, sim_with_two_pods};
@@ -157,22 +157,22 @@ fn without_a_selector_only_a_replaced_pod_is_removed(
 }
 
 #[rstest]
-#[case::an_ordinary_service(|_: &mut ServiceWire, _: &mut TrafficPolicies| {}, 0)]
-#[case::headless(|web: &mut ServiceWire, _: &mut TrafficPolicies| web.spec.cluster_ip = "None".into(), 2)]
-#[case::external_name(|web: &mut ServiceWire, _: &mut TrafficPolicies| web.spec.r#type = "ExternalName".into(), 2)]
-#[case::internal_local(|_: &mut ServiceWire, policies: &mut TrafficPolicies| policies.is_internal_local = true, 2)]
-#[case::external_local(|_: &mut ServiceWire, policies: &mut TrafficPolicies| policies.is_external_local = true, 2)]
-#[case::pods_without_the_port(|web: &mut ServiceWire, _: &mut TrafficPolicies| web.spec.ports = vec![named_port("", 80, "web")], 2)]
+#[case::an_ordinary_service(|_: &mut ServiceWire| {}, 0)]
+#[case::headless(|web: &mut ServiceWire| web.spec.cluster_ip = "None".into(), 2)]
+#[case::external_name(|web: &mut ServiceWire| web.spec.r#type = "ExternalName".into(), 2)]
+#[case::internal_local(|web: &mut ServiceWire| web.spec.internal_traffic_policy = Some("Local".into()), 2)]
+#[case::external_local(|web: &mut ServiceWire| web.spec.external_traffic_policy = Some("Local".into()), 2)]
+#[case::pods_without_the_port(|web: &mut ServiceWire| web.spec.ports = vec![named_port("", 80, "web")], 2)]
 fn a_mirror_replaces_only_pods_whose_traffic_it_can_take(
-    #[case] change: fn(&mut ServiceWire, &mut TrafficPolicies),
+    #[case] change: fn(&mut ServiceWire),
     #[case] pods_left: usize,
 ) {
     let mut sim = sim_with_two_pods();
-    let (mut web, mut policies) = (service("web", "web"), TrafficPolicies::default());
-    change(&mut web, &mut policies);
+    let mut web = service("web", "web");
+    change(&mut web);
     for selector in [web.spec.selector.clone(), None] {
         web.spec.selector = selector;
-        sim.context.update(|state| state.apply_service(&web, policies));
+        sim.context.update(|state| state.apply_service(&web));
         sim.settle();
     }
     sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.1"]));

@@ -36,7 +36,7 @@ fn recreating_deleted_endpoints_is_debounced_in_case_the_service_was_deleted() {
     let work = sim.take_work();
     let urgency =
         work.iter().find(|(key, _)| key.controller == Controller::Endpoints).map(|(_, urgency)| *urgency);
-    assert_eq!(urgency, Some(Urgency::DEBOUNCED), "the reconcile is debounced");
+    assert_eq!(urgency, Some(Urgency::Debounced), "the reconcile is debounced");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use service_controllers_runtime::controller::ControllerId;
+use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::report::words::few as short_list;
 
 use super::coverage::{Check, CheckedSlice};
@@ -154,7 +154,7 @@ fn unrecorded_originals(checked: &CheckedSlice<'_>) -> Originals {
 fn release_ownership(slice: &Arc<EndpointSlice>) -> SlicePatch {
     let mut body = json!({"metadata": {"annotations": {ORIGINAL_CONDITIONS: null}}});
     if let Some(entries) = &slice.metadata.managed_fields {
-        let our_manager = Some(ControllerId::EndpointHealth.name());
+        let our_manager = Some(Controller::EndpointHealth.name());
         let others: Vec<_> = entries.iter().filter(|entry| entry.manager.as_deref() != our_manager).collect();
         // The API server ignores an empty list, but clears the managed fields if the list has a single empty entry.
         body["metadata"]["managedFields"] = if others.is_empty() { json!([{}]) } else { json!(others) };

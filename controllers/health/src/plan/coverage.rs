@@ -7,7 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use super::{Input, Probe, ProbeKey};
-use crate::addresses::Refusal;
+use crate::addresses::Rejection;
 use crate::annotation::{HealthCheck, InvalidCheck};
 use crate::health::{Failure, Health};
 use crate::slice::{Slice, address, endpoints, takes_traffic};
@@ -23,7 +23,7 @@ pub(super) struct CheckedSlice<'a> {
     /// The endpoints that have a prober (a task that probes the endpoint periodically), and their state.
     pub(super) endpoints: BTreeMap<IpAddr, Health>,
     /// The addresses that must not be probed.
-    pub(super) refused: BTreeMap<IpAddr, Refusal>,
+    pub(super) refused: BTreeMap<IpAddr, Rejection>,
 }
 
 pub(super) enum Check {
@@ -63,8 +63,8 @@ impl<'a> CheckedSlice<'a> {
         let mut checked = Self { slice, object, check, endpoints: BTreeMap::new(), refused: BTreeMap::new() };
         for endpoint in endpoints(object) {
             let Some(address) = address(endpoint) else { continue };
-            if let Some(refusal) = input.addresses.refusal(address) {
-                checked.refused.insert(address, refusal);
+            if let Some(rejection) = input.addresses.rejection(address) {
+                checked.refused.insert(address, rejection);
             } else if matches!(checked.check, Check::Running(_)) {
                 // A new prober starts from the stored conditions, so that a new leader changes no condition until its own probes have
                 // results.

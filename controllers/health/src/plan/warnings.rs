@@ -136,7 +136,7 @@ fn invalid_check_warnings(checked: &CheckedSlice<'_>, error: &InvalidCheck) -> V
 }
 
 fn refusal_warning(checked: &CheckedSlice<'_>) -> Option<EventContent> {
-    let descriptions = checked.refused.iter().map(|(address, refusal)| format!("{address} {refusal}"));
+    let descriptions = checked.refused.iter().map(|(address, rejection)| format!("{address} {rejection}"));
     (!checked.refused.is_empty())
         .then(|| on_slice(checked, NOT_ALLOWED, format!("not probed: {}", short_list(descriptions))))
 }

@@ -93,7 +93,7 @@ impl Endpoint {
 
     /// `targetRef` without its `resourceVersion`.
     #[must_use]
-    pub fn unversioned_target(&self) -> Option<Cow<'_, Target>> {
+    pub(crate) fn unversioned_target(&self) -> Option<Cow<'_, Target>> {
         self.target.as_ref().map(Target::unversioned)
     }
 

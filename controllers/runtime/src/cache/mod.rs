@@ -14,13 +14,11 @@ mod target;
 use std::sync::Arc;
 
 pub use endpoint::{Endpoint, Hints};
-pub use node::{Node, milli};
+pub use node::Node;
 pub use pod::{NamedPort, Pod};
 pub use port::{Port, Ports, Protocol};
-pub use service::{Hinting, Service, ServiceDetails, ServicePort, TargetPort, Traffic};
+pub use service::{Hinting, Service, ServicePort, TargetPort, Traffic};
 pub use slice::{AddressType, Owner, Slice, SliceManager, manager};
-// These aliases keep the names from releases up to 0.4.0.
-pub use slice::{SliceManager as SliceKeeper, manager as keeper};
 pub use target::{PodAt, RefBody, Target};
 
 use self::interned::Table;
@@ -43,12 +41,12 @@ impl Interners {
     }
 
     /// Interns a list of ports.
-    pub fn ports(&mut self, ports: Ports) -> Ports {
+    pub(crate) fn ports(&mut self, ports: Ports) -> Ports {
         self.ports.intern(ports)
     }
 
     /// Interns the hints of an endpoint.
-    pub fn hints(&mut self, hints: Hints) -> Arc<Hints> {
+    pub(crate) fn hints(&mut self, hints: Hints) -> Arc<Hints> {
         self.hints.intern(Arc::new(hints))
     }
 }
@@ -57,7 +55,7 @@ impl Interners {
 pub type Seconds = i64;
 
 /// Parses an RFC 3339 timestamp.
-pub fn seconds(text: Option<&String>) -> Option<Seconds> {
+pub(crate) fn seconds(text: Option<&String>) -> Option<Seconds> {
     text.and_then(|t| t.parse::<jiff::Timestamp>().ok()).map(jiff::Timestamp::as_second)
 }
 

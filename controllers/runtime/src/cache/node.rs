@@ -28,7 +28,7 @@ pub struct Node {
 
 impl Node {
     /// Converts a decoded Node.
-    pub fn read(wire: &NodeWire, interners: &mut Interners) -> Self {
+    pub(crate) fn read(wire: &NodeWire, interners: &mut Interners) -> Self {
         let label =
             |key: &str| wire.metadata.labels.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
         let zone = label(keys::ZONE).and_then(|zone| interners.non_empty_text(zone));
@@ -48,7 +48,7 @@ impl Node {
 
 /// Parses a resource quantity into thousandths, rounded up. Returns 0 if it is invalid.
 #[must_use]
-pub fn milli(quantity: &str) -> i64 {
+pub(crate) fn milli(quantity: &str) -> i64 {
     const SUFFIXES: [(&str, f64); 15] = [
         ("Ki", 1024.0),
         ("Mi", 1_048_576.0),

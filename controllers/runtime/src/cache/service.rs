@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{AddressType, Interners, NamedPort, Protocol, Seconds, seconds};
 use crate::keys;
-use crate::objects::{IntOrText, ServiceWire, TrafficPolicies};
+use crate::objects::{IntOrText, ServiceWire};
 use crate::text::{Address, Labels, Text, Uid};
 
 /// The `targetPort` of a Service's port.
@@ -57,7 +57,7 @@ pub enum Traffic {
 
 impl Traffic {
     /// Every known value. Any other value is ignored.
-    pub const ALL: [Self; 3] = [Self::Close, Self::SameZone, Self::SameNode];
+    pub(crate) const ALL: [Self; 3] = [Self::Close, Self::SameZone, Self::SameNode];
 
     /// The value in the API.
     #[must_use]
@@ -113,6 +113,10 @@ pub struct Service {
     pub traffic: Option<Traffic>,
     /// Whether the annotation `topology-mode` is `Auto`. The older `topology-aware-hints` takes precedence if it is set.
     pub topology_auto: bool,
+    /// The annotation [`keys::KEEP_ENDPOINTS`], in any letter case.
+    pub keep_endpoints: Option<Result<bool, ParseBoolError>>,
+    /// Whether either traffic policy is `Local`.
+    pub has_local_policy: bool,
 }
 
 impl Service {
@@ -163,6 +167,9 @@ impl Service {
                 .as_deref()
                 .and_then(|value| Traffic::ALL.into_iter().find(|traffic| traffic.name() == value)),
             topology_auto: matches!(mode, Some("Auto" | "auto")),
+            keep_endpoints: annotation(wire, keys::KEEP_ENDPOINTS)
+                .map(|text| text.to_ascii_lowercase().parse()),
+            has_local_policy: wire.spec.local_policies().contains(&true),
         }
     }
 
@@ -176,32 +183,17 @@ impl Service {
         }
     }
 
+    /// Whether its pods stay endpoints on a silent Node. A headless Service would lose its members' DNS names in a partition. With a Local
+    /// policy, the proxy of a returning Node would drop traffic until the verdict ends.
+    #[must_use]
+    pub fn is_never_withdrawn(&self) -> bool {
+        self.publish_not_ready || self.headless || self.has_local_policy
+    }
+
     /// Whether the EndpointSlice controller creates slices for it.
     #[must_use]
     pub fn selects_pods(&self) -> bool {
         self.selector.is_some() && !self.external_name
-    }
-}
-
-/// Additional fields of a Service. New fields go here, because [`Service`] is a released type that cannot gain fields.
-///
-/// They are cached only if they differ from the default.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ServiceDetails {
-    /// The annotation [`keys::KEEP_ENDPOINTS`], in any letter case.
-    pub keep_endpoints: Option<Result<bool, ParseBoolError>>,
-    /// Whether either traffic policy is `Local`.
-    pub has_local_policy: bool,
-}
-
-impl ServiceDetails {
-    pub(crate) fn read(wire: &ServiceWire, policies: TrafficPolicies) -> Self {
-        let keep_endpoints = annotation(wire, keys::KEEP_ENDPOINTS);
-        Self {
-            keep_endpoints: keep_endpoints.map(|text| text.to_ascii_lowercase().parse()),
-            has_local_policy: policies.is_internal_local || policies.is_external_local,
-        }
     }
 }
 

@@ -116,7 +116,7 @@ impl Serialize for Owner {
 
 impl Owner {
     /// Converts a decoded owner reference.
-    pub fn read(wire: &OwnerWire, interners: &mut Interners) -> Self {
+    pub(crate) fn read(wire: &OwnerWire, interners: &mut Interners) -> Self {
         Self {
             api_version: interners.texts.text(&wire.api_version),
             kind: interners.texts.text(&wire.kind),

@@ -38,7 +38,7 @@ pub struct PodAt {
 
 impl Target {
     /// Converts a decoded `targetRef`. `namespace` is the namespace of the object that contains the reference.
-    pub fn read(wire: RefWire, namespace: &str, interners: &mut Interners) -> Self {
+    pub(crate) fn read(wire: RefWire, namespace: &str, interners: &mut Interners) -> Self {
         match &wire {
             RefWire {
                 kind: Some(kind),
@@ -63,7 +63,7 @@ impl Target {
 
     /// The reference without its `resourceVersion`, which is irrelevant when endpoints are compared.
     #[must_use]
-    pub fn unversioned(&self) -> Cow<'_, Self> {
+    pub(crate) fn unversioned(&self) -> Cow<'_, Self> {
         match self {
             Self::PodAt(pod) => Cow::Owned(Self::Pod { name: Arc::clone(&pod.name), uid: pod.uid.clone() }),
             Self::Other(other) if other.resource_version.is_some() => {
@@ -119,24 +119,6 @@ impl<'a> RefBody<'a> {
             Target::PodAt(pod) => Self::pod(&pod.name, &pod.uid, Some(&pod.version), namespace),
             Target::Other(other) => Self::wire(other),
         }
-    }
-
-    /// Writes the fields of an `ObjectReference`.
-    #[deprecated(note = "encode a `RefWire`")]
-    #[allow(deprecated, reason = "the released signature uses the deprecated `Writer`")]
-    pub fn write(&self, out: &mut service_client::protobuf::Writer) {
-        let Self { kind, namespace, name, uid, api_version, resource_version, field_path } = self;
-        out.optional(1, *kind);
-        out.optional(2, *namespace);
-        out.optional(3, *name);
-        match uid {
-            Some(UidText::Uid(uid)) => out.display(4, uid),
-            Some(UidText::Text(text)) => out.text(4, text),
-            None => {}
-        }
-        out.optional(5, *api_version);
-        out.optional(6, *resource_version);
-        out.optional(7, *field_path);
     }
 
     fn pod(name: &'a str, uid: &'a Uid, version: Option<&'a str>, namespace: &'a str) -> Self {

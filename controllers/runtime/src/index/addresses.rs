@@ -38,7 +38,7 @@ impl Index {
     }
 
     /// Removes an `IPAddress`. Returns its address if the address was allocated to a Service.
-    pub fn delete_address(&mut self, name: &str) -> Option<IpAddr> {
+    pub(crate) fn delete_address(&mut self, name: &str) -> Option<IpAddr> {
         let ip: IpAddr = name.parse().ok()?;
         self.addresses.remove(&ip).map(|_| ip)
     }

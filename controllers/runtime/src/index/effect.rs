@@ -11,25 +11,16 @@ pub enum Effect {
     /// The Service is not affected.
     None,
     /// Only the transition time of the pod's Ready condition changed. That needs no reconcile.
-    Times,
+    TimestampOnly,
     /// No endpoint changes, but the Service is reconciled anyway, to update its trigger time (when it or one of its pods last changed).
-    Look,
+    ReconcileOnly,
     /// An endpoint changes in a way that is not urgent. For example, it is added, becomes ready, or is removed while it is unready.
-    In,
+    Update,
     /// An endpoint that receives traffic is removed, becomes unready, or starts to terminate. Such a change is urgent.
-    Out,
+    Removal,
 }
 
 impl Effect {
-    /// The preferred name of [`Self::Times`].
-    pub const TIMESTAMP_ONLY: Self = Self::Times;
-    /// The preferred name of [`Self::Look`].
-    pub const RECONCILE_ONLY: Self = Self::Look;
-    /// The preferred name of [`Self::In`].
-    pub const UPDATE: Self = Self::In;
-    /// The preferred name of [`Self::Out`].
-    pub const REMOVAL: Self = Self::Out;
-
     /// The effect on a Service that selects the pod both before and after the change.
     #[must_use]
     pub fn of(change: &PodChange) -> Self {
@@ -58,25 +49,25 @@ impl Effect {
     }
 
     fn of_joining(pod: &Arc<Pod>) -> Self {
-        if pod.can_be_endpoint() { Self::UPDATE } else { Self::RECONCILE_ONLY }
+        if pod.can_be_endpoint() { Self::Update } else { Self::ReconcileOnly }
     }
 
     fn of_leaving(pod: &Arc<Pod>) -> Self {
         match (pod.can_be_endpoint(), pod.ready) {
-            (false, _) => Self::RECONCILE_ONLY,
-            (true, true) => Self::REMOVAL,
+            (false, _) => Self::ReconcileOnly,
+            (true, true) => Self::Removal,
             // The pod gets no traffic, so its removal is not urgent.
-            (true, false) => Self::UPDATE,
+            (true, false) => Self::Update,
         }
     }
 
     fn between(old: &Pod, new: &Pod) -> Self {
         let deletion_or_ips_changed = old.terminating != new.terminating || old.ips != new.ips;
         // A terminating pod triggers a reconcile even if only the transition time changed.
-        let effect_of_time_change = if new.terminating { Self::RECONCILE_ONLY } else { Self::TIMESTAMP_ONLY };
+        let effect_of_time_change = if new.terminating { Self::ReconcileOnly } else { Self::TimestampOnly };
         if !old.can_be_endpoint() && !new.can_be_endpoint() {
             return if deletion_or_ips_changed || old.ready != new.ready {
-                Self::RECONCILE_ONLY
+                Self::ReconcileOnly
             } else {
                 effect_of_time_change
             };
@@ -88,7 +79,7 @@ impl Effect {
         let was_serving = old.can_be_endpoint() && old.ready;
         let stays_ready = new.can_be_endpoint() && new.ready && new.ips == old.ips;
         let stops_serving = !stays_ready || (new.terminating && !old.terminating);
-        if was_serving && stops_serving { Self::REMOVAL } else { Self::UPDATE }
+        if was_serving && stops_serving { Self::Removal } else { Self::Update }
     }
 }
 
@@ -132,19 +123,19 @@ mod tests {
         let with_new_ip =
             Pod { ips: [crate::text::Address::from("10.0.0.2")].into_iter().collect(), ..ready.clone() };
         for (old, new, expected) in [
-            (None, Some(&ready), Effect::UPDATE),
-            (None, Some(&unready), Effect::UPDATE),
-            (None, Some(&without_address), Effect::RECONCILE_ONLY),
-            (Some(&without_address), Some(&unready), Effect::UPDATE),
-            (Some(&unready), Some(&ready), Effect::UPDATE),
-            (Some(&ready), Some(&unready), Effect::REMOVAL),
-            (Some(&ready), Some(&terminating), Effect::REMOVAL),
-            (Some(&terminating), Some(&unready_terminating), Effect::REMOVAL),
-            (Some(&unready), Some(&unready_terminating), Effect::UPDATE),
-            (Some(&ready), Some(&finished), Effect::REMOVAL),
-            (Some(&ready), Some(&with_new_ip), Effect::REMOVAL),
-            (Some(&terminating), None, Effect::REMOVAL),
-            (Some(&unready_terminating), None, Effect::UPDATE),
+            (None, Some(&ready), Effect::Update),
+            (None, Some(&unready), Effect::Update),
+            (None, Some(&without_address), Effect::ReconcileOnly),
+            (Some(&without_address), Some(&unready), Effect::Update),
+            (Some(&unready), Some(&ready), Effect::Update),
+            (Some(&ready), Some(&unready), Effect::Removal),
+            (Some(&ready), Some(&terminating), Effect::Removal),
+            (Some(&terminating), Some(&unready_terminating), Effect::Removal),
+            (Some(&unready), Some(&unready_terminating), Effect::Update),
+            (Some(&ready), Some(&finished), Effect::Removal),
+            (Some(&ready), Some(&with_new_ip), Effect::Removal),
+            (Some(&terminating), None, Effect::Removal),
+            (Some(&unready_terminating), None, Effect::Update),
             (Some(&ready), Some(&ready), Effect::None),
         ] {
             assert_eq!(effect(old.cloned(), new.cloned()), expected, "{old:?} to {new:?}");

@@ -61,15 +61,15 @@ impl EndpointsObject {
         }
     }
 
-    fn is_managed(&self) -> bool {
+    fn has_manager_label(&self) -> bool {
         let manager = self.labels.get(keys::ENDPOINTS_MANAGED_BY);
         manager.is_some_and(|manager| &**manager == keys::ENDPOINTS_MANAGER)
     }
 
     /// Whether the Endpoints controller wrote the object, and it is not being deleted.
     #[must_use]
-    pub fn is_made_here(&self) -> bool {
-        self.is_managed() && !self.deleting
+    pub fn is_managed(&self) -> bool {
+        self.has_manager_label() && !self.deleting
     }
 
     /// Whether the object is the lock of a leader election.
@@ -77,21 +77,6 @@ impl EndpointsObject {
     pub fn is_lock(&self) -> bool {
         self.annotations.get(keys::LEADER).is_some()
     }
-}
-
-/// A change of an `Endpoints` object.
-#[derive(Debug)]
-pub struct EndpointsChange {
-    /// The namespace of the object.
-    pub namespace: Text,
-    /// The name of the object.
-    pub name: Text,
-    /// Whether the name is new to the cache.
-    pub first: bool,
-    /// Whether its addresses or labels changed. Addresses that have not been read count as changed.
-    pub edited: bool,
-    /// Whether it was deleted.
-    pub gone: bool,
 }
 
 impl Index {
@@ -102,42 +87,24 @@ impl Index {
     }
 
     /// Replaces the cached object of this name, whatever its resource version.
-    pub fn apply_endpoints(&mut self, wire: EndpointsWire) -> Option<EndpointsChange> {
+    pub fn apply_endpoints(&mut self, wire: EndpointsWire) {
         let (namespace, name) = self.names(&wire.metadata.namespace, &wire.metadata.name);
-        self.listings.endpoints.see(&namespace, &name);
         let mut object = EndpointsObject::read(wire, &mut self.shared);
         // The addresses of the Endpoints controller's own objects are dropped, because the digest is enough to compare them with the pods.
-        if object.is_managed() {
+        if object.has_manager_label() {
             object.subsets = None;
         }
-        Some(self.put_endpoints(namespace, name, object))
+        self.put_endpoints(&namespace, &name, object);
     }
 
-    /// Caches an object that the caller has just written. This is for callers that have no watch, such as a simulation.
-    pub fn endpoints_written(&mut self, namespace: &Text, name: &Text, object: EndpointsObject) {
+    /// Caches an object as it is, with its addresses if it has any.
+    pub fn put_endpoints(&mut self, namespace: &Text, name: &Text, object: EndpointsObject) {
         self.listings.endpoints.see(namespace, name);
-        self.put_endpoints(namespace.clone(), name.clone(), object);
+        self.open_namespace(namespace).1.endpoints.insert(Arc::clone(name), object);
     }
 
-    pub(crate) fn put_endpoints(
-        &mut self,
-        namespace: Text,
-        name: Text,
-        object: EndpointsObject,
-    ) -> EndpointsChange {
-        let (_, ns_cache) = self.open_namespace(&namespace);
-        let (uid, digest, labels) = (object.uid.clone(), object.digest, object.labels.clone());
-        let old = ns_cache.endpoints.insert(Arc::clone(&name), object);
-        let with_same_uid = old.as_ref().filter(|old| old.uid == uid);
-        let edited =
-            with_same_uid.is_some_and(|old| digest.is_none() || old.digest != digest || old.labels != labels);
-        EndpointsChange { namespace, name, first: old.is_none(), edited, gone: false }
-    }
-
-    /// Removes a deleted object. Returns `None` if it was not cached.
-    pub fn endpoints_gone(&mut self, namespace: &str, name: &str) -> Option<EndpointsChange> {
-        let (namespace, ns_cache) = self.open_namespace(namespace);
-        let (name, _) = ns_cache.endpoints.remove_entry(name)?;
-        Some(EndpointsChange { namespace, name, first: false, edited: true, gone: true })
+    /// Removes a deleted object, and returns it if it was cached.
+    pub fn delete_endpoints(&mut self, namespace: &str, name: &str) -> Option<EndpointsObject> {
+        self.open_namespace(namespace).1.endpoints.remove(name)
     }
 }

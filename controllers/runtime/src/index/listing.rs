@@ -40,17 +40,17 @@ impl Listing {
 #[derive(Debug, Default)]
 pub(crate) struct Listings {
     /// Nodes.
-    pub nodes: Listing,
+    pub(crate) nodes: Listing,
     /// Services.
-    pub services: Listing,
+    pub(crate) services: Listing,
     /// Pods.
-    pub pods: Listing,
+    pub(crate) pods: Listing,
     /// Slices.
-    pub slices: Listing,
+    pub(crate) slices: Listing,
     /// Endpoints.
-    pub endpoints: Listing,
+    pub(crate) endpoints: Listing,
     /// IPAddresses.
-    pub addresses: Listing,
+    pub(crate) addresses: Listing,
     /// The objects that have failed to decode at least once and have not been deleted since.
     undecodable: HashSet<(ObjectKind, (Text, Text))>,
 }
@@ -75,7 +75,6 @@ pub(crate) type Missing = Vec<(Text, Text)>;
 
 impl Index {
     /// Records that a list of this kind has begun.
-    #[allow(deprecated, reason = "the deprecated `write_records` must be notified of each list")]
     pub fn list_begins(&mut self, kind: ObjectKind) {
         // If no pod is cached, no cached pod can be missing from the list. Tracking the listed names would only raise the peak memory.
         if kind == ObjectKind::Pods
@@ -85,7 +84,6 @@ impl Index {
             return;
         }
         self.listings.of(kind).begin();
-        self.write_records.list_begins(kind);
     }
 
     /// Whether a list of Services is in progress.
@@ -95,14 +93,14 @@ impl Index {
     }
 
     /// Records that an object exists although it could not be decoded, so that the current list does not count it as deleted.
-    pub fn is_there(&mut self, kind: ObjectKind, namespace: &str, name: &str) {
+    pub(crate) fn mark_listed(&mut self, kind: ObjectKind, namespace: &str, name: &str) {
         let name = self.shared.texts.text(name);
         self.listings.of(kind).see(namespace, &name);
     }
 
     /// Marks an object that exists but failed to decode. The mark stays until the object is deleted.
     pub fn mark_undecodable(&mut self, kind: ObjectKind, namespace: &str, name: &str) {
-        self.is_there(kind, namespace, name);
+        self.mark_listed(kind, namespace, name);
         let key = self.names(namespace, name);
         self.listings.undecodable.insert((kind, key));
     }
@@ -123,7 +121,6 @@ impl Index {
 
     /// Completes the list of this kind. Returns the cached objects that the list did not contain. Those objects have been deleted.
     #[must_use = "the missing objects have to be removed from the cache"]
-    #[allow(deprecated, reason = "the deprecated `write_records` must be notified of each list")]
     pub fn list_ends(&mut self, kind: ObjectKind) -> Missing {
         self.nodes_are_unknown &= kind != ObjectKind::Nodes;
         let namespaces = &self.namespaces;
@@ -138,7 +135,7 @@ impl Index {
         if let Some(seen) = &listing.seen {
             self.listings.undecodable.retain(|(object_kind, key)| *object_kind != kind || seen.contains(key));
         }
-        let missing = match kind {
+        match kind {
             ObjectKind::Nodes => listing.finish(self.nodes.keys().map(|name| ("".into(), Arc::clone(name)))),
             ObjectKind::Services => {
                 listing.finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.services.keys())))
@@ -146,16 +143,13 @@ impl Index {
             ObjectKind::Pods => {
                 listing.finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.pods.names())))
             }
-            ObjectKind::Slices => {
-                listing.finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.homes.keys())))
-            }
+            ObjectKind::Slices => listing
+                .finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.slice_owners.keys()))),
             ObjectKind::Endpoints => {
                 listing.finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.endpoints.keys())))
             }
             _ => listing.finish(self.addresses.keys().map(|ip| ("".into(), ip.to_string().into()))),
-        };
-        self.write_records.list_ends(kind);
-        missing
+        }
     }
 }
 

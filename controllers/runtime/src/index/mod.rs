@@ -3,11 +3,11 @@
 //! Applying an event returns the change and the Services that it affects. The controllers decide how to react.
 
 pub mod addresses;
+pub mod anomalies;
 mod assumed_nodes;
 pub mod effect;
 pub mod endpoints;
 pub(crate) mod listing;
-pub mod oddities;
 pub mod pods;
 pub(crate) mod reasons;
 mod silent;
@@ -27,14 +27,12 @@ use self::addresses::Parent;
 use self::endpoints::EndpointsObject;
 use self::listing::Listings;
 use self::pods::{PodChange, PodIndex};
-pub use self::reasons::{NOT_READY, is_probe_reason};
+pub use self::reasons::NOT_READY;
 use self::slice_set::SliceSet;
 use self::topology::Topology;
 use self::verdict::EndpointOptions;
-use crate::cache::{Interners, NamedPort, Node, Pod, Protocol, Service, ServiceDetails, SliceManager};
-#[allow(deprecated)]
-pub use crate::compat::events;
-use crate::objects::{NodeWire, PodDetails, PodWire, ServiceWire, TrafficPolicies, WatchedPod};
+use crate::cache::{Interners, NamedPort, Node, Pod, Protocol, Service, SliceManager};
+use crate::objects::{NodeWire, PodDetails, PodWire, ServiceWire, WatchedPod};
 use crate::text::{Labels, Text};
 
 /// The cached objects of one namespace.
@@ -48,8 +46,6 @@ pub struct Namespace {
     unnamed_ports: HashMap<Text, Arc<[NamedPort]>>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
-    /// The details of the Services that have any, by name.
-    service_details: HashMap<Text, ServiceDetails>,
     /// The uncached Nodes that each Service assumes to exist, by Service and by name.
     assumed_nodes: HashMap<Text, HashMap<Text, Node>>,
     /// The slices that the EndpointSlice controller generates from pods, by Service.
@@ -57,13 +53,13 @@ pub struct Namespace {
     /// Mirrored slices, by Service.
     pub mirrors: HashMap<Text, SliceSet>,
     /// The controller and the Service of each slice.
-    pub(crate) homes: HashMap<Text, Home>,
+    pub(crate) slice_owners: HashMap<Text, SliceOwner>,
     /// `Endpoints` by name.
     pub endpoints: HashMap<Text, EndpointsObject>,
 }
 
 /// The controller that manages a slice, and the name of its Service.
-pub type Home = (SliceManager, Text);
+pub type SliceOwner = (SliceManager, Text);
 
 impl Namespace {
     /// Whether a container or a sidecar of a cached pod declares this port.
@@ -76,7 +72,7 @@ impl Namespace {
     }
 
     /// The slices that a controller manages for a Service.
-    pub fn set(&mut self, manager: SliceManager, service: &Text) -> &mut SliceSet {
+    pub(crate) fn set(&mut self, manager: SliceManager, service: &Text) -> &mut SliceSet {
         match manager {
             SliceManager::Slices => self.slices.entry(Arc::clone(service)).or_insert_with(SliceSet::indexed),
             SliceManager::Mirrors => self.mirrors.entry(Arc::clone(service)).or_default(),
@@ -114,17 +110,13 @@ pub struct NodeChange {
     pub name: Text,
     /// The namespace and name of each Service with a pod on the Node. Filled only if the Node was added, was deleted or changed its zone.
     pub services: Vec<(Text, Text)>,
-    /// Whether the Node was deleted.
-    pub gone: bool,
-    /// Whether an existing Node was updated, rather than added or deleted.
-    pub moved: bool,
     /// The namespace and name of each Service with `topology-mode: Auto`. Filled only if a zone's share of the cluster's CPU changed.
     pub shares: Vec<(Text, Text)>,
 }
 
 /// A change of a pod, with the pod's namespace and name.
 #[derive(Debug)]
-pub struct PodFact {
+pub struct PodUpdate {
     /// The namespace of the pod.
     pub namespace: Text,
     /// The name of the pod.
@@ -132,7 +124,6 @@ pub struct PodFact {
     /// The pod before and after the change, and the affected Services.
     pub change: PodChange,
 }
-pub use PodFact as PodUpdate;
 
 /// The caches and their indexes.
 #[derive(Debug, Default)]
@@ -158,9 +149,6 @@ pub struct Index {
     /// Strings, labels and ports that objects share.
     pub shared: Interners,
     pub(crate) listings: Listings,
-    /// Empty, unless a program calls the deprecated methods that record its writes.
-    #[allow(deprecated)]
-    pub(crate) write_records: crate::compat::WriteRecords,
     /// The namespace and name of each Service with `topology-mode: Auto`.
     topology_services: BTreeSet<(Text, Text)>,
 }
@@ -181,12 +169,6 @@ impl Index {
     #[must_use]
     pub fn service(&self, namespace: &str, name: &str) -> Option<&Arc<Service>> {
         self.namespaces.get(namespace)?.services.get(name)
-    }
-
-    /// The details of a Service, unless they all have their default.
-    #[must_use]
-    pub fn service_details(&self, namespace: &str, name: &str) -> Option<&ServiceDetails> {
-        self.namespaces.get(namespace)?.service_details.get(name)
     }
 
     /// The details of a pod, unless they all have their default.
@@ -213,7 +195,7 @@ impl Index {
     pub fn close_if_empty(&mut self, namespace: &str) {
         let is_empty = |ns_cache: &Namespace| {
             ns_cache.services.is_empty()
-                && ns_cache.homes.is_empty()
+                && ns_cache.slice_owners.is_empty()
                 && ns_cache.endpoints.is_empty()
                 && ns_cache.pods.names().next().is_none()
         };
@@ -227,6 +209,7 @@ impl Index {
         let name = self.shared.texts.text(&wire.metadata.name);
         self.listings.nodes.see("", &name);
         self.record_node_readiness(&name, wire);
+        self.record_kubelet(wire);
         let node = Node::read(wire, &mut self.shared);
         self.nodes_without_zone += usize::from(node.zone.is_none());
         let old = self.nodes.insert(Arc::clone(&name), node);
@@ -235,10 +218,9 @@ impl Index {
         if old.as_ref() == Some(node) {
             return NodeChange::default();
         }
-        let is_update = old.is_some();
         let has_new_zone = old.is_none_or(|old| old.zone != node.zone);
         let services = if has_new_zone { self.services_with_pod_on(&name) } else { Vec::new() };
-        NodeChange { name, services, gone: false, moved: is_update, shares: self.update_zone_shares() }
+        NodeChange { name, services, shares: self.update_zone_shares() }
     }
 
     /// Removes a node.
@@ -248,7 +230,7 @@ impl Index {
         self.unready_nodes.remove(&name);
         self.forget_kubelet(&name);
         let services = self.services_with_pod_on(&name);
-        NodeChange { name, services, gone: true, moved: false, shares: self.update_zone_shares() }
+        NodeChange { name, services, shares: self.update_zone_shares() }
     }
 
     /// Whether every node is in some zone.
@@ -282,21 +264,10 @@ impl Index {
 
     /// Stores a Service.
     pub fn apply_service(&mut self, wire: &ServiceWire) -> ServiceChange {
-        self.apply_service_with(wire, TrafficPolicies::default())
-    }
-
-    /// Stores a Service that has these traffic policies.
-    pub fn apply_service_with(&mut self, wire: &ServiceWire, policies: TrafficPolicies) -> ServiceChange {
         let new = Arc::new(Service::read(wire, &mut self.shared));
         let name = Arc::clone(&new.name);
         let (namespace, ns_cache) = self.open_namespace(&wire.metadata.namespace);
         let old = ns_cache.services.insert(Arc::clone(&name), Arc::clone(&new));
-        let details = ServiceDetails::read(wire, policies);
-        if details == ServiceDetails::default() {
-            ns_cache.service_details.remove(&name);
-        } else {
-            ns_cache.service_details.insert(Arc::clone(&name), details);
-        }
         let selector = new.selector.as_ref().filter(|_| new.selects_pods());
         ns_cache.pods.select(&name, selector);
         self.listings.services.see(&namespace, &name);
@@ -313,7 +284,6 @@ impl Index {
     pub fn delete_service(&mut self, namespace: &str, name: &str) -> Option<ServiceChange> {
         let (namespace, ns_cache) = self.open_namespace(namespace);
         let (name, old) = ns_cache.services.remove_entry(name)?;
-        ns_cache.service_details.remove(&name);
         ns_cache.pods.select(&name, None);
         self.topology_services.remove(&(Arc::clone(&namespace), Arc::clone(&name)));
         Some(ServiceChange { namespace, name, old: Some(old), new: None })
@@ -324,7 +294,7 @@ impl Index {
         let cached_namespace = self.namespaces.get_key_value(wire.metadata.namespace.as_str());
         let cached_with_same_labels = cached_namespace.and_then(|(namespace, ns_cache)| {
             let (pod, labels) = ns_cache.pods.get(&wire.metadata.name)?;
-            labels.are(&wire.metadata.labels.0).then_some((namespace, pod, labels))
+            labels.equals(&wire.metadata.labels.0).then_some((namespace, pod, labels))
         });
         if let Some((namespace, pod, labels)) = cached_with_same_labels
             && pod.has_same_spec(wire)
@@ -348,7 +318,7 @@ impl Index {
     }
 
     /// Stores the status details that explain why a cached pod is not ready.
-    pub fn apply_pod_details(&mut self, WatchedPod { pod, details, .. }: &WatchedPod) {
+    pub fn apply_pod_details(&mut self, WatchedPod { pod, details }: &WatchedPod) {
         let Some(namespace) = self.namespaces.get_mut(pod.metadata.namespace.as_str()) else { return };
         if *details == PodDetails::default() {
             namespace.pod_details.remove(pod.metadata.name.as_str());

@@ -15,7 +15,7 @@ pub const NOT_READY: &str = "not ready";
 
 /// Whether a reason says no more than [`NOT_READY`], apart from the names of the containers, as in `not ready: container exporter`.
 #[must_use]
-pub fn is_probe_reason(reason: &str) -> bool {
+pub(crate) fn is_probe_reason(reason: &str) -> bool {
     reason.strip_prefix(NOT_READY).is_some_and(|rest| rest.is_empty() || rest.starts_with(": container"))
 }
 
@@ -28,23 +28,23 @@ pub mod reason {
     /// The pod is being deleted.
     pub const TERMINATING: &str = "terminating";
     /// The pod is being deleted, and its containers have stopped.
-    pub const TERMINATED: &str = "terminated";
+    pub(crate) const TERMINATED: &str = "terminated";
     /// The pod no longer exists.
-    pub const DELETED: &str = "deleted";
+    pub(crate) const DELETED: &str = "deleted";
     /// The pod's labels no longer match the Service's selector.
     pub const NOT_SELECTED: &str = "not selected";
     /// The pod's Node was deleted.
-    pub const NODE_GONE: &str = "its Node is gone";
+    pub(crate) const NODE_GONE: &str = "its Node is gone";
     /// Neither the pod nor its Node is ready.
-    pub const NODE_NOT_READY: &str = "its Node is not ready";
+    pub(crate) const NODE_NOT_READY: &str = "its Node is not ready";
     /// The pod is Ready, but was withdrawn because its Node is silent.
-    pub const NODE_SILENT: &str = "its Node does not answer";
+    pub(crate) const NODE_SILENT: &str = "its Node does not answer";
     /// The Service needs an IPv4 endpoint, and the pod has only an IPv6 address.
-    pub const NO_IPV4: &str = "no IPv4 address";
+    pub(crate) const NO_IPV4: &str = "no IPv4 address";
     /// The Service needs an IPv6 endpoint, and the pod has only an IPv4 address.
-    pub const NO_IPV6: &str = "no IPv6 address";
+    pub(crate) const NO_IPV6: &str = "no IPv6 address";
     /// The pod has not been given an address, or has lost it.
-    pub const NO_ADDRESS: &str = "no address";
+    pub(crate) const NO_ADDRESS: &str = "no address";
 
     /// The word of a pod that was evicted through the API, as in a drain.
     pub const EVICTED: &str = "EvictionByEvictionAPI";
@@ -54,7 +54,6 @@ pub mod reason {
         ($($variant:ident => $text:expr, $kind:ident;)*) => {
             /// The state with which a logged reason begins.
             #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-            #[non_exhaustive]
             #[allow(missing_docs)] // the text describes each variant
             pub enum Reason {
                 $($variant,)*
@@ -73,7 +72,7 @@ pub mod reason {
 
                 /// Its kind, if no word from the pod's status follows.
                 #[must_use]
-                pub const fn kind(self) -> Kind {
+                pub(crate) const fn kind(self) -> Kind {
                     match self {
                         $(Self::$variant => Kind::$kind,)*
                     }
@@ -137,7 +136,6 @@ pub mod reason {
 
     /// What a logged reason means for the pod's Services.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    #[non_exhaustive]
     pub enum Kind {
         /// The reason is normal in a rollout, as for a pod that starts or is deleted.
         Routine,

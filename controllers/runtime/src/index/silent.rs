@@ -10,7 +10,7 @@ use super::topology::Topology;
 use super::verdict::EndpointRules;
 use super::{Index, Namespace};
 use crate::cache::{Pod, Service, SliceManager};
-use crate::objects::WatchedNode;
+use crate::objects::NodeWire;
 use crate::sockets::is_special;
 use crate::text::{Text, Uid};
 
@@ -39,7 +39,8 @@ impl Index {
     }
 
     /// Stores the address of a Node's kubelet, if this process checks the Nodes and may connect to that address.
-    pub fn apply_kubelet(&mut self, WatchedNode { node, kubelet, .. }: &WatchedNode) {
+    pub(super) fn record_kubelet(&mut self, node: &NodeWire) {
+        let kubelet = node.status.kubelet_address();
         self.forget_kubelet(&node.metadata.name);
         if let Some((nodes, address)) =
             self.checked_nodes.as_mut().zip(kubelet.filter(|address| !is_special(address.ip())))
@@ -190,18 +191,8 @@ impl Index {
         })
     }
 
-    /// Whether a Service's pods are never withdrawn. A headless Service would lose its members' DNS names in a partition. With a Local
-    /// policy, the proxy of a returning Node would drop traffic until the verdict ends.
-    #[must_use]
-    pub fn is_never_withdrawn(&self, service: &Service) -> bool {
-        let details = self.service_details(&service.namespace, &service.name);
-        service.publish_not_ready
-            || service.headless
-            || details.is_some_and(|details| details.has_local_policy)
-    }
-
     fn namespace_unless_exempt(&self, service: &Service) -> Option<&Namespace> {
-        self.namespace(&service.namespace).filter(|_| !self.is_never_withdrawn(service))
+        self.namespace(&service.namespace).filter(|_| !service.is_never_withdrawn())
     }
 }
 

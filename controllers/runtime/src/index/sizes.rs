@@ -12,7 +12,7 @@ impl Index {
     #[must_use]
     pub fn sizes(&self, max_per_slice: usize, max_mirrored: usize) -> Sizes {
         let mut sizes =
-            Sizes { nodes: self.nodes.len(), strings: self.shared.texts.len(), ..Sizes::default() };
+            Sizes { nodes: self.nodes.len(), strings: self.shared.texts.string_count(), ..Sizes::default() };
         for ns_cache in self.namespaces.values() {
             sizes.pods += ns_cache.pods.names().count();
             sizes.services += ns_cache.services.len();

@@ -37,12 +37,6 @@ impl SliceSet {
         &self.slices
     }
 
-    /// The slice of this name.
-    #[must_use]
-    pub fn get(&self, name: &str) -> Option<&Arc<Slice>> {
-        self.slices.iter().find(|s| &*s.name == name)
-    }
-
     /// Adds a slice. If a slice of the same name exists, replaces it and returns the old slice.
     pub fn put(&mut self, slice: Arc<Slice>) -> Option<Arc<Slice>> {
         let position = self.slices.iter().position(|s| s.name == slice.name);

@@ -10,10 +10,6 @@ use foldhash::HashMap;
 use crate::cache::Node;
 use crate::text::Text;
 
-/// The prefix of every reason that names a specific Node. Such reasons are recognized by this prefix, because [`Topology::Unknown`] is
-/// part of the released API and cannot gain a field.
-const NODE_REASON_PREFIX: &str = "node ";
-
 /// The zones' shares of the allocatable CPU of the ready Nodes. Control plane Nodes do not count.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Topology {
@@ -23,26 +19,22 @@ pub enum Topology {
     Unknown {
         /// The reason. If a specific Node is the cause, the reason names that Node.
         why: String,
+        /// Whether the cause is a ready Node without a zone or without CPU.
+        lacks_node_info: bool,
     },
 }
 
 impl Default for Topology {
     fn default() -> Self {
-        Self::Unknown { why: "there are no ready nodes".to_owned() }
+        Self::Unknown { why: "there are no ready nodes".to_owned(), lacks_node_info: false }
     }
 }
 
 impl Topology {
-    /// Whether the shares are unknown because a ready Node has no zone or no CPU.
-    #[must_use]
-    pub fn lacks_node_info(&self) -> bool {
-        matches!(self, Self::Unknown { why } if why.starts_with(NODE_REASON_PREFIX))
-    }
-
     /// Computes the shares for these Nodes. They are unknown if any ready Node has no zone or no CPU, or if the cluster has only one zone
     /// (KEP-2433).
     #[must_use]
-    pub fn of(nodes: &HashMap<Text, Node>) -> Self {
+    pub(crate) fn of(nodes: &HashMap<Text, Node>) -> Self {
         Self::of_nodes(nodes.iter())
     }
 
@@ -52,12 +44,14 @@ impl Topology {
             match &node.zone {
                 None => {
                     return Self::Unknown {
-                        why: format!("{NODE_REASON_PREFIX}{name} has no label topology.kubernetes.io/zone"),
+                        why: format!("node {name} has no label topology.kubernetes.io/zone"),
+                        lacks_node_info: true,
                     };
                 }
                 Some(_) if node.cpu == 0 => {
                     return Self::Unknown {
-                        why: format!("{NODE_REASON_PREFIX}{name} has no allocatable CPU"),
+                        why: format!("node {name} has no allocatable CPU"),
+                        lacks_node_info: true,
                     };
                 }
                 Some(zone) => *cpu.entry(Arc::clone(zone)).or_default() += node.cpu,
@@ -70,6 +64,7 @@ impl Topology {
                     "all ready nodes are in zone {}; control plane nodes do not count",
                     cpu.keys().next().map_or("", |zone| zone)
                 ),
+                lacks_node_info: false,
             },
             _ => {
                 #[allow(clippy::cast_precision_loss)] // far below 2^52 thousandths of a CPU

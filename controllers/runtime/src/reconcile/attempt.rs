@@ -7,20 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use service_client::api::{Answer, RequestError, Resource, Verb};
+use service_client::api::{RequestError, RequestResult, Verb};
+use service_client::cause::Cause;
+use service_client::objects::ObjectKind;
+use service_client::watch::cache::ObjectName;
 use tokio::time::Instant;
 
 use super::pacing::WriteHistory;
 use super::schedule::Work;
-use crate::controller::{ControllerId, Key, ObjectName};
-use crate::report::cause::Cause;
+use crate::controller::Key;
+use crate::report::clock::{ReconcileClock, ReconcileId, Times, WRITES};
 use crate::report::delay::Delay;
-use crate::report::events::Reporter;
-use crate::report::failures::Origin;
-use crate::report::log::{About, Failure, FailureLog};
-use crate::report::look::{ReconcileClock, ReconcileId, Times, WRITES};
+use crate::report::events::{ObjectEvent, Reporter};
+use crate::report::failures::Subject;
+use crate::report::log::{Failure, FailureLog, RequestDetails};
 use crate::report::metrics::{Metrics, Planned};
-use crate::report::note::{Note, ObjectEvent};
 use crate::report::reconcile::{Decision, EndpointChanges, Listeners, Report, Written};
 use crate::report::trigger::{Event, Trigger};
 use crate::report::warnings::Warnings;
@@ -31,9 +32,8 @@ const RETRIES_BEFORE_EVENT: u32 = 8;
 
 /// A reconcile in progress.
 #[derive(Debug)]
-pub struct Attempt<K = Key> {
-    key: K,
-    controller: ControllerId,
+pub struct Attempt {
+    key: Key,
     object: ObjectName,
     clock: ReconcileClock,
     waited: Times,
@@ -60,9 +60,8 @@ struct Record {
     reads: usize,
     /// The verb, the object and the error of each failed request.
     failed: Vec<(&'static str, String, RequestError)>,
-    events: Vec<Note>,
-    object_events: Vec<ObjectEvent>,
-    failure_event: Option<Note>,
+    events: Vec<ObjectEvent>,
+    failure_event: Option<ObjectEvent>,
     hold_back: Duration,
     needs_recheck: bool,
     keeps_warnings: bool,
@@ -72,7 +71,7 @@ struct Record {
 #[derive(Clone, Copy, Debug)]
 pub struct WriteTarget<'a> {
     verb: Verb,
-    resource: Resource,
+    resource: ObjectKind,
     name: &'a str,
     version: Option<u64>,
 }
@@ -80,7 +79,7 @@ pub struct WriteTarget<'a> {
 impl<'a> WriteTarget<'a> {
     /// `name` is empty if the API server generates it. `version` is the resource version that the write replaces.
     #[must_use]
-    pub const fn new(verb: Verb, resource: Resource, name: &'a str, version: Option<u64>) -> Self {
+    pub const fn new(verb: Verb, resource: ObjectKind, name: &'a str, version: Option<u64>) -> Self {
         Self { verb, resource, name, version }
     }
 }
@@ -88,26 +87,10 @@ impl<'a> WriteTarget<'a> {
 impl Attempt {
     /// Begins a reconcile.
     #[must_use]
-    pub fn new(key: Key, trigger: Trigger, metrics: &Metrics, listeners: &Listeners) -> Self {
-        let (controller, object) = (key.controller.into(), key.clone().into());
-        let attempt = Self::begin(key, controller, object, metrics, listeners);
-        attempt.record.lock().trigger = trigger;
-        attempt
-    }
-}
-
-impl<K> Attempt<K> {
-    pub(super) fn begin(
-        key: K,
-        controller: ControllerId,
-        object: ObjectName,
-        metrics: &Metrics,
-        listeners: &Listeners,
-    ) -> Self {
+    pub fn new(key: Key, metrics: &Metrics, listeners: &Listeners) -> Self {
         Self {
+            object: key.clone().into(),
             key,
-            controller,
-            object,
             clock: listeners.begin(),
             waited: Times::default(),
             retries: 0,
@@ -125,13 +108,13 @@ impl<K> Attempt<K> {
     }
 
     /// The key that is being reconciled.
-    pub const fn key(&self) -> &K {
+    pub const fn key(&self) -> &Key {
         &self.key
     }
 
-    /// The controller that reconciles the key.
-    pub const fn controller(&self) -> ControllerId {
-        self.controller
+    /// The object of the key.
+    pub const fn object(&self) -> &ObjectName {
+        &self.object
     }
 
     /// The reconcile ID.
@@ -154,11 +137,6 @@ impl<K> Attempt<K> {
         self.record.lock().trigger.event()
     }
 
-    /// How many consecutive reconciles of this key have failed or were postponed.
-    pub const fn retries(&self) -> u32 {
-        self.retries
-    }
-
     /// The metrics of the process.
     pub const fn metrics(&self) -> &Metrics {
         &self.metrics
@@ -166,12 +144,7 @@ impl<K> Attempt<K> {
 
     /// Whether the log or a listener receives this reconcile's report. If neither does, decisions need no description.
     pub fn is_reported(&self) -> bool {
-        self.listeners.is_reported(self.controller, self.clock.id)
-    }
-
-    /// Replaces the trigger in the report.
-    pub fn set_trigger(&self, event: Event) {
-        self.record.lock().trigger = Trigger::of(event);
+        self.listeners.is_reported(self.key.controller, self.clock.id)
     }
 
     /// Records a description of the writes that follow. The previous description is dropped unless a write was stored after it.
@@ -223,16 +196,9 @@ impl<K> Attempt<K> {
     ///
     /// `cause` distinguishes problems that have the same object and reason. It should leave out whatever varies while a problem lasts, such
     /// as counts and times.
-    pub fn warn(&self, event: Note, cause: impl Hash) {
+    pub fn warn(&self, event: ObjectEvent, cause: impl Hash) {
         if self.warnings().state((&event.name, &event.uid, event.reason, cause)) {
             self.emit(event);
-        }
-    }
-
-    /// Like [`warn`](Self::warn), for any controller and any kind of object. The message is the cause.
-    pub fn warn_about_object(&self, event: ObjectEvent) {
-        if self.warnings().state((&event.name, &event.uid, event.reason, &event.message)) {
-            self.event(event);
         }
     }
 
@@ -251,25 +217,20 @@ impl<K> Attempt<K> {
     }
 
     /// Emits an Event about a single occurrence, and logs it if it is a warning.
-    pub fn emit(&self, event: Note) {
+    pub fn emit(&self, event: ObjectEvent) {
         self.record.lock().events.push(event);
-    }
-
-    /// Like [`emit`](Self::emit), for any controller and any kind of object.
-    pub fn event(&self, event: ObjectEvent) {
-        self.record.lock().object_events.push(event);
     }
 
     /// Sets an Event to emit if this reconcile fails in one of two ways:
     ///
     /// * The API server rejects a request, and the cause has not been reported recently.
     /// * The API server still responds with 429 or a server error after several retries.
-    pub fn emit_on_failure(&self, event: Note) {
+    pub fn emit_on_failure(&self, event: ObjectEvent) {
         self.record.lock().failure_event = Some(event);
     }
 
     /// Removes and returns the Events that are waiting to be emitted.
-    pub fn take_events(&self) -> Vec<Note> {
+    pub fn take_events(&self) -> Vec<ObjectEvent> {
         std::mem::take(&mut self.record.lock().events)
     }
 
@@ -283,8 +244,8 @@ impl<K> Attempt<K> {
         &self,
         verb: &'static str,
         resource: &str,
-        request: impl Future<Output = Answer<T>>,
-    ) -> Answer<T> {
+        request: impl Future<Output = RequestResult<T>>,
+    ) -> RequestResult<T> {
         let response = request.await;
         let record = &mut *self.record.lock();
         match &response {
@@ -298,9 +259,9 @@ impl<K> Attempt<K> {
     pub async fn write<T>(
         &self,
         target: WriteTarget<'_>,
-        request: impl Future<Output = Answer<T>>,
+        request: impl Future<Output = RequestResult<T>>,
         complete: impl FnOnce(&T, &mut Written),
-    ) -> Answer<T> {
+    ) -> RequestResult<T> {
         let WriteTarget { verb, resource, name, version: before } = target;
         let sent = self.clock.begun.elapsed();
         let write_index = {
@@ -312,7 +273,7 @@ impl<K> Attempt<K> {
         let response = self.clock.trace(WRITES + write_index, Box::pin(request)).await;
         match &response {
             Ok(stored) => {
-                self.metrics.write_stored(self.controller, verb);
+                self.metrics.write_stored(self.key.controller, verb);
                 let (name, took) = (name.to_owned(), self.clock.begun.elapsed().saturating_sub(sent));
                 let mut written = Written {
                     verb,
@@ -321,7 +282,7 @@ impl<K> Attempt<K> {
                     before,
                     after: None,
                     endpoints: None,
-                    place: write_index,
+                    index: write_index,
                     sent,
                     took,
                 };
@@ -329,7 +290,7 @@ impl<K> Attempt<K> {
                 self.record.lock().written.push(written);
             }
             Err(error) => {
-                let plural = resource.plural();
+                let plural = resource.resource();
                 let object = if name.is_empty() { plural.to_owned() } else { format!("{plural}/{name}") };
                 self.record.lock().failed.push((verb.name(), object, error.clone()));
             }
@@ -364,12 +325,9 @@ impl<K> Attempt<K> {
 
     /// Emits the Events, and reports the writes to the log and the listeners.
     pub(super) fn report(&self, events: &Reporter) {
-        for event in self.take_events() {
-            events.tell_of(event, Some(self.clock.id));
-        }
         let record = &mut *self.record.lock();
-        for event in record.object_events.drain(..) {
-            events.emit(self.controller, event, Some(self.clock.id), Some(&self.object.name));
+        for event in record.events.drain(..) {
+            events.emit(self.key.controller, event, Some(self.clock.id), Some(&self.object.name));
         }
         let Some(planning) = record.planning else { return };
         let writing = self.clock.begun.elapsed().saturating_sub(planning);
@@ -377,12 +335,12 @@ impl<K> Attempt<K> {
             record.decisions.iter().map(|(_, text)| text.as_str()).collect::<Vec<_>>().join("; then ");
         self.listeners.report(&Report {
             id: self.clock.id,
-            controller: self.controller,
+            controller: self.key.controller,
             object: &self.object,
             endpoints: &record.endpoints,
             delay: self.delay.as_deref(),
             trigger: &record.trigger,
-            decision: record.summary.unwrap_or(Decision::Words(&description)),
+            decision: record.summary.unwrap_or(Decision::Text(&description)),
             written: &record.written,
             failed: record.writes_sent - record.written.len(),
             times: Times { planning, writing, ..self.waited },
@@ -400,22 +358,27 @@ impl<K> Attempt<K> {
         let record = &mut *self.record.lock();
         let trigger = record.trigger.to_string();
         let request = record.failed.iter().find(|(.., failed)| failed == error);
-        let about = About {
+        let details = RequestDetails {
             trigger: Some(&trigger),
             verb: request.map(|(verb, ..)| *verb),
             object: request.map(|(_, object, _)| object.as_str()),
         };
-        let failure = Failure { about, cause: &Cause::of(error), why: error };
-        let is_new =
-            log.record_failure(&Origin::Key(self.controller, self.object.clone()), &[failure], Some(backoff));
+        let failure = Failure { details, cause: &Cause::of(error), why: error };
+        let is_new = log.record_failure(
+            &Subject::Key(self.key.controller, self.object.clone()),
+            &[failure],
+            Some(backoff),
+        );
         let needs_event = match error {
-            RequestError::Rejected { .. } => is_new,
+            RequestError::Rejected { .. } | RequestError::Unencodable(_) => is_new,
             // An immediate Event would add load to a server that is briefly overloaded, so the Event waits for several retries.
-            RequestError::Busy { .. } | RequestError::Unknown(_) => self.retries == RETRIES_BEFORE_EVENT,
+            RequestError::Busy { .. } | RequestError::Withheld | RequestError::Unknown(_) => {
+                self.retries == RETRIES_BEFORE_EVENT
+            }
             _ => false,
         };
         if let Some(event) = record.failure_event.take().filter(|_| needs_event) {
-            events.send(event, Some(self.clock.id));
+            events.send(self.key.controller, event, Some(self.clock.id));
         }
     }
 }

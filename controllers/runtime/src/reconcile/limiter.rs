@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use foldhash::HashMap;
 use service_client::text::Text;
 
-use crate::controller::ObjectName;
+use service_client::watch::cache::ObjectName;
 
 /// Selects the queue (a [`FairQueue`]) in which a key waits. The variants are ordered from the highest priority to the lowest. A key with
 /// several events gets the highest of their priorities.

@@ -23,6 +23,3 @@ pub use queue::WorkQueue;
 pub use run::{Error, Outcome, Reconciler, Shadow};
 pub(crate) use run::{Reports, run};
 pub use schedule::WorkItem;
-
-#[allow(deprecated)]
-pub use crate::compat::{pending, runner};

@@ -13,16 +13,14 @@ use std::time::Duration;
 use foldhash::HashMap;
 use tokio::time::Instant;
 
-#[allow(deprecated)]
-pub use crate::compat::pacing::Pacing;
-use crate::controller::ObjectName;
+use service_client::watch::cache::ObjectName;
 
 /// Removals are batched for this long after a write.
-pub const BURST: Duration = Duration::from_millis(20);
+pub(crate) const BURST: Duration = Duration::from_millis(20);
 /// After a write, an addition waits this long multiplied by the number of writes in the last second.
-pub const STEP: Duration = Duration::from_micros(62_500);
+pub(crate) const STEP: Duration = Duration::from_micros(62_500);
 /// The largest number of steps that an addition waits.
-pub const STEPS: usize = 4;
+pub(crate) const STEPS: usize = 4;
 /// How long a write counts towards the delay of later writes.
 const WINDOW: Duration = Duration::from_secs(1);
 
@@ -32,20 +30,11 @@ pub enum Urgency {
     /// Immediately: the Service or one of its Nodes changed.
     Now,
     /// A removal: a usable endpoint must no longer get traffic.
-    Out,
+    Removal,
     /// An addition, or any other change of an endpoint.
-    In,
+    Update,
     /// After a delay that lets the changes settle: another client is editing the objects, or their owner may have been deleted.
-    Settle,
-}
-
-impl Urgency {
-    /// The preferred name of [`Self::Out`].
-    pub const REMOVAL: Self = Self::Out;
-    /// The preferred name of [`Self::In`].
-    pub const UPDATE: Self = Self::In;
-    /// The preferred name of [`Self::Settle`].
-    pub const DEBOUNCED: Self = Self::Settle;
+    Debounced,
 }
 
 /// The recent writes of one key.
@@ -79,9 +68,9 @@ impl WriteHistory {
         let Some(recent) = self.recent.get(key) else { return now };
         let Some(last) = recent.writes[0] else { return self.defer_past_pause(key, now) };
         let due = match urgency {
-            Urgency::Now | Urgency::DEBOUNCED => now,
-            Urgency::REMOVAL => last + BURST,
-            Urgency::UPDATE => {
+            Urgency::Now | Urgency::Debounced => now,
+            Urgency::Removal => last + BURST,
+            Urgency::Update => {
                 let recent_writes =
                     recent.writes.iter().flatten().filter(|at| now.duration_since(**at) < WINDOW);
                 last + STEP * u32::try_from(recent_writes.count()).unwrap_or_default()
@@ -161,13 +150,13 @@ mod tests {
 
     #[test]
     fn the_first_change_never_waits() {
-        assert_eq!(simulate_writes(&[(0, Urgency::UPDATE)]), (1, Duration::ZERO));
-        assert_eq!(simulate_writes(&[(0, Urgency::REMOVAL), (1500, Urgency::UPDATE)]), (2, Duration::ZERO));
+        assert_eq!(simulate_writes(&[(0, Urgency::Update)]), (1, Duration::ZERO));
+        assert_eq!(simulate_writes(&[(0, Urgency::Removal), (1500, Urgency::Update)]), (2, Duration::ZERO));
     }
 
     #[test]
     fn removals_are_batched_for_no_longer_than_20_ms() {
-        let burst: Vec<_> = (0..100).map(|at| (at, Urgency::REMOVAL)).collect();
+        let burst: Vec<_> = (0..100).map(|at| (at, Urgency::Removal)).collect();
         let (writes, longest) = simulate_writes(&burst);
         assert!(writes <= 6, "{writes} writes in 100 ms");
         assert!(longest <= BURST, "{longest:?}");
@@ -176,7 +165,7 @@ mod tests {
     #[test]
     fn a_rollout_is_paced_to_four_writes_per_second() {
         // In 8 s, 350 pods each get an address and become ready a little later.
-        let rollout: Vec<_> = (0..700).map(|n| (n * 8000 / 700, Urgency::UPDATE)).collect();
+        let rollout: Vec<_> = (0..700).map(|n| (n * 8000 / 700, Urgency::Update)).collect();
         let (writes, longest) = simulate_writes(&rollout);
         assert!((32..=40).contains(&writes), "{writes} writes");
         assert!(longest <= STEP * 4, "{longest:?}");
@@ -196,9 +185,9 @@ mod tests {
     fn a_pause_applies_to_every_urgency() {
         let (mut pacing, now) = (WriteHistory::default(), Instant::now());
         pacing.pause(&key(), ms(300), now);
-        for urgency in [Urgency::Now, Urgency::REMOVAL, Urgency::UPDATE] {
+        for urgency in [Urgency::Now, Urgency::Removal, Urgency::Update] {
             assert_eq!(pacing.due(&key(), urgency, now), now + ms(300));
         }
-        assert_eq!(pacing.due(&key(), Urgency::UPDATE, now + ms(400)), now + ms(400));
+        assert_eq!(pacing.due(&key(), Urgency::Update, now + ms(400)), now + ms(400));
     }
 }

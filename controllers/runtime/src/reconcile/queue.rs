@@ -8,11 +8,12 @@ use kube::core::{ObjectMeta, PartialObjectMeta};
 use kube::runtime::reflector::{self, ObjectRef, Store, store::Writer};
 use kube::runtime::watcher::Event;
 use parking_lot::Mutex;
+use service_client::watch::cache::ObjectName;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::schedule::{Schedule, WorkItem};
-use crate::controller::{ControllerId, ObjectName};
+use crate::controller::Controller;
 
 /// A placeholder object that represents a key in the store of kube's `Controller`. Its type is `Service` for keys of every kind.
 ///
@@ -24,7 +25,7 @@ pub(super) type StoredKey = PartialObjectMeta<Service>;
 /// replica.
 #[derive(Debug)]
 pub struct WorkQueue {
-    pub(crate) controller: ControllerId,
+    pub(crate) controller: Controller,
     state: Mutex<(Schedule, Option<Input>)>,
     enqueued: Notify,
 }
@@ -38,7 +39,7 @@ struct Input {
 
 impl WorkQueue {
     /// A queue that reconciles up to `concurrency` keys at a time. If a pod change triggers a reconcile, it is delayed by `batch`.
-    pub(crate) fn new(controller: ControllerId, concurrency: usize, batch: Duration) -> Self {
+    pub(crate) fn new(controller: Controller, concurrency: usize, batch: Duration) -> Self {
         let state = Mutex::new((Schedule::new(concurrency, batch), None));
         Self { controller, state, enqueued: Notify::new() }
     }
@@ -64,7 +65,7 @@ impl WorkQueue {
 
     /// The number of keys that are due and not running, and the total number of enqueues.
     #[must_use]
-    pub fn depth(&self) -> (usize, u64) {
+    pub(crate) fn depth(&self) -> (usize, u64) {
         let (schedule, _) = &*self.state.lock();
         (schedule.depth(Instant::now()), schedule.added)
     }

@@ -7,18 +7,19 @@ use std::time::Duration;
 use foldhash::HashMap;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, future, stream};
-use kube::runtime::controller::{Action, Controller};
+use kube::runtime::controller::Action;
 use parking_lot::Mutex;
 use service_client::api::RequestError;
+use service_client::watch::cache::ObjectName;
 use tokio_util::sync::CancellationToken;
 
 use super::attempt::Attempt;
 use super::queue::{StoredKey, WorkQueue, name_of};
 use super::schedule::{Pause, RetryDelays, WakeAction, Work};
 use crate::client::KubeApi;
-use crate::controller::{ControllerId, Key, ObjectName};
-use crate::report::events::{REPEAT_WARNINGS, Reporter};
-use crate::report::failures::Origin;
+use crate::controller::{Controller, Key};
+use crate::report::events::Reporter;
+use crate::report::failures::Subject;
 use crate::report::log::FailureLog;
 use crate::report::metrics::{Metrics, SyncResult};
 use crate::report::reconcile::Listeners;
@@ -28,30 +29,21 @@ use crate::report::warnings::Warnings;
 const RECHECK: Duration = Duration::from_secs(30);
 
 /// The logic of a controller. The runtime schedules the reconciles, limits their concurrency, retries them and reports on them.
-///
-/// The key `K` is usually an [`ObjectName`]. Controllers that share caches use a [`Key`] instead, which also names the controller.
-pub trait Reconciler<K = Key>: Send + Sync + 'static {
+pub trait Reconciler: Send + Sync + 'static {
     /// Enqueues every key. It is called once, when this replica starts to lead.
     fn enqueue_all(&self);
 
     /// Brings the objects of one key up to date. No two reconciles of a key run at the same time.
-    fn reconcile(&self, attempt: &Attempt<K>) -> impl Future<Output = Outcome> + Send;
-
-    /// Called every [`REPEAT_WARNINGS`]. A reconciler that uses [`Attempt::warn`] does not need this.
-    fn repeat_warnings(&self) {}
+    fn reconcile(&self, attempt: &Attempt) -> impl Future<Output = Outcome> + Send;
 }
 
-impl<K, R: Reconciler<K>> Reconciler<K> for Arc<R> {
+impl<R: Reconciler> Reconciler for Arc<R> {
     fn enqueue_all(&self) {
         R::enqueue_all(self);
     }
 
-    fn reconcile(&self, attempt: &Attempt<K>) -> impl Future<Output = Outcome> + Send {
+    fn reconcile(&self, attempt: &Attempt) -> impl Future<Output = Outcome> + Send {
         R::reconcile(self, attempt)
-    }
-
-    fn repeat_warnings(&self) {
-        R::repeat_warnings(self);
     }
 }
 
@@ -60,7 +52,6 @@ pub type Outcome = Result<Option<Duration>, Error>;
 
 /// Why a reconcile has to be retried.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A read or a write failed.
     #[error(transparent)]
@@ -74,7 +65,7 @@ pub enum Error {
 /// read, as the extension `Arc<dyn Shadow>`.
 pub trait Shadow: Send + Sync {
     /// Called when a controller has enqueued all of its keys.
-    fn started(&self, controller: ControllerId, queue: &Arc<WorkQueue>);
+    fn started(&self, controller: Controller, queue: &Arc<WorkQueue>);
 
     /// Runs a reconcile, and records the writes that it would have sent for `key`.
     fn plan<'a>(&'a self, key: String, reconcile: BoxFuture<'a, Outcome>) -> BoxFuture<'a, Outcome>;
@@ -94,8 +85,7 @@ pub(crate) struct Reports {
     pub(crate) events: Reporter,
 }
 
-struct Context<R, K> {
-    key_of: Box<dyn Fn(&ObjectName) -> K + Send + Sync>,
+struct Context<R> {
     queue: Arc<WorkQueue>,
     reconciler: R,
     reports: Reports,
@@ -105,10 +95,9 @@ struct Context<R, K> {
 }
 
 /// Runs a controller until `stop`, and then waits for the reconciles that have begun.
-pub(crate) async fn run<K: Send + Sync + 'static>(
+pub(crate) async fn run(
     queue: Arc<WorkQueue>,
-    key_of: impl Fn(&ObjectName) -> K + Send + Sync + 'static,
-    reconciler: impl Reconciler<K>,
+    reconciler: impl Reconciler,
     reports: Reports,
     stop: CancellationToken,
 ) {
@@ -117,36 +106,21 @@ pub(crate) async fn run<K: Send + Sync + 'static>(
     if let Some(shadow) = shadow(&reports.api) {
         shadow.started(queue.controller, &queue);
     }
-    let context = Arc::new(Context {
-        key_of: Box::new(key_of),
-        queue,
-        reconciler,
-        reports,
-        warnings: Mutex::default(),
-        stop: stop.clone(),
-    });
-    let reconciles = Controller::for_stream(stream::empty(), store)
+    let context =
+        Arc::new(Context { queue, reconciler, reports, warnings: Mutex::default(), stop: stop.clone() });
+    let reconciles = kube::runtime::Controller::for_stream(stream::empty(), store)
         .reconcile_on(triggers)
         .graceful_shutdown_on(stop.cancelled_owned())
-        .run(handle_wakeup, |_, never, _| match *never {}, Arc::clone(&context));
-    let warnings = async {
-        loop {
-            tokio::time::sleep(REPEAT_WARNINGS).await;
-            context.reconciler.repeat_warnings();
-        }
-    };
-    tokio::select! {
-        // Each reconcile reports its own result. kube returns an error only if a timer fires for a key that has already been reconciled
-        // and removed from the store, so its errors can be ignored.
-        () = reconciles.for_each(|_| future::ready(())) => {}
-        () = warnings => {}
-    }
+        .run(handle_wakeup, |_, never, _| match *never {}, context);
+    // Each reconcile reports its own result. kube returns an error only if a timer fires for a key that has already been reconciled and
+    // removed from the store, so its errors can be ignored.
+    reconciles.for_each(|_| future::ready(())).await;
 }
 
 /// Reconciles a key that kube's `Controller` woke, if the key is due and gets a permit.
-async fn handle_wakeup<R: Reconciler<K>, K>(
+async fn handle_wakeup<R: Reconciler>(
     stored: Arc<StoredKey>,
-    context: Arc<Context<R, K>>,
+    context: Arc<Context<R>>,
 ) -> Result<Action, Infallible> {
     let key = name_of(&stored);
     let requeue_after = match context.queue.update(|schedule, now| schedule.start(&key, now)) {
@@ -161,13 +135,13 @@ async fn handle_wakeup<R: Reconciler<K>, K>(
     Ok(requeue_after.map_or_else(Action::await_change, Action::requeue))
 }
 
-impl<R: Reconciler<K>, K> Context<R, K> {
+impl<R: Reconciler> Context<R> {
     async fn reconcile(&self, key: &ObjectName, work: Work) {
         let Reports { api, metrics, listeners, failures, events } = &self.reports;
         let controller = self.queue.controller;
         let running = metrics.reconcile_began(controller, Some(work.waited.queued));
-        let attempt =
-            Attempt::begin((self.key_of)(key), controller, key.clone(), metrics, listeners).with_work(&work);
+        let attempt = Attempt::new(Key::new(controller, &key.namespace, &key.name), metrics, listeners)
+            .with_work(&work);
         *attempt.warnings() = self.warnings.lock().remove(key).unwrap_or_default();
         let outcome = match shadow(api) {
             Some(shadow) => {
@@ -197,11 +171,14 @@ impl<R: Reconciler<K>, K> Context<R, K> {
                 Err(Error::Postponed) => schedule.failed(key, work, None, now),
             }
         });
-        let subject = Origin::Key(controller, key.clone());
+        let subject = Subject::Key(controller, key.clone());
         let result = match &outcome {
             Err(Error::Request(error)) => {
                 attempt.report_failure(error, backoff, failures, events);
-                metrics.reconcile_failed(controller, matches!(error, RequestError::Rejected { .. }));
+                metrics.reconcile_failed(
+                    controller,
+                    matches!(error, RequestError::Rejected { .. } | RequestError::Unencodable(_)),
+                );
                 SyncResult::Error
             }
             Err(Error::Postponed) => SyncResult::Stale,

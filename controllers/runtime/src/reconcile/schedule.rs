@@ -17,18 +17,19 @@ use foldhash::HashMap;
 use service_client::api::RequestError;
 use service_client::backoff::Backoff;
 use service_client::text::Text;
+use service_client::watch::cache::ObjectName;
 use tokio::time::Instant;
 
 use super::limiter::{Limiter, Priority, Ticket};
 use super::pacing::{Urgency, WriteHistory};
-use crate::controller::{Key, ObjectName};
+use crate::controller::Key;
+use crate::report::clock::Times;
 use crate::report::delay::Delay;
-use crate::report::look::Times;
 use crate::report::trigger::{Event, Trigger};
 
-/// A key with [`Urgency::DEBOUNCED`] waits until there has been no event for this long.
+/// A key with [`Urgency::Debounced`] waits until there has been no event for this long.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// The longest time that a key with [`Urgency::DEBOUNCED`] waits, even if events keep arriving.
+/// The longest time that a key with [`Urgency::Debounced`] waits, even if events keep arriving.
 const LONGEST_DEBOUNCE: Duration = Duration::from_secs(1);
 /// The longest backoff of a postponed reconcile. An event usually ends the wait sooner.
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(5);
@@ -43,7 +44,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(400);
 
 /// A request to reconcile a key.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct WorkItem<K = Key> {
     /// The key to reconcile.
     pub key: K,
@@ -189,13 +189,13 @@ impl Schedule {
         let key = key.into();
         self.added += 1;
         let entry = self.entries.entry(key.clone()).or_default();
-        entry.trigger.note(event, object.as_ref());
+        entry.trigger.record(event, object.as_ref());
         entry.trigger.describe(detail);
         let is_more_urgent = entry.events.is_none_or(|events| urgency < events.urgency);
         let events = entry.events.get_or_insert(Events { urgency, first: now, last: now });
         events.urgency = events.urgency.min(urgency);
         events.last = now;
-        if urgency == Urgency::REMOVAL {
+        if urgency == Urgency::Removal {
             entry.priority = Priority::Removal;
         } else if is_first_endpoint {
             entry.priority = entry.priority.min(Priority::FirstEndpoint);
@@ -223,10 +223,10 @@ impl Schedule {
     /// When a key is due. If it has both new events and a pending retry, the earlier of their due times applies.
     fn due(&self, key: &ObjectName, entry: &Entry) -> Option<Instant> {
         let for_events = entry.events.map(|Events { urgency, first, last }| match urgency {
-            Urgency::DEBOUNCED if self.batch_period < DEBOUNCE => {
+            Urgency::Debounced if self.batch_period < DEBOUNCE => {
                 (last + DEBOUNCE).min(first + LONGEST_DEBOUNCE)
             }
-            Urgency::REMOVAL | Urgency::UPDATE | Urgency::DEBOUNCED if !self.batch_period.is_zero() => {
+            Urgency::Removal | Urgency::Update | Urgency::Debounced if !self.batch_period.is_zero() => {
                 first + self.batch_period
             }
             _ => self.pacing.due(key, urgency, first),
@@ -268,7 +268,7 @@ impl Schedule {
         WakeAction::Run(Work {
             trigger: if trigger.event().is_some() { trigger } else { Trigger::of(Event::Time) },
             waited: Times {
-                gathering: due.saturating_duration_since(first),
+                batching: due.saturating_duration_since(first),
                 queued: now - due,
                 ..Times::default()
             },
@@ -306,7 +306,7 @@ impl Schedule {
     ) -> RetryDelays {
         let entry = self.entries.entry(key.clone()).or_default();
         let backoff = match error {
-            Some(error @ (RequestError::Busy { .. } | RequestError::Unknown(_))) => {
+            Some(error @ (RequestError::Busy { .. } | RequestError::Withheld | RequestError::Unknown(_))) => {
                 entry.backoff.after_at_most(error, LONGEST_SERVER_BACKOFF)
             }
             Some(error) => entry.backoff.after(error),
@@ -324,7 +324,7 @@ impl Schedule {
         entry.awaits_server =
             matches!(error, Some(RequestError::Unreachable(_) | RequestError::Rejected { code: 401, .. }));
         // The retry's trigger includes the events of the failed reconcile.
-        entry.trigger.again(work.trigger);
+        entry.trigger.merge_failed(work.trigger);
         let pause = match entry.permit_pool {
             _ if has_retry_after => Pause::Fixed(backoff),
             PermitPool::Retries if entry.needs_retry_permit => Pause::UntilEvent(RETRY_PAUSE),

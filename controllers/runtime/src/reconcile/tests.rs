@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use service_client::api::{RequestError, Resource, Verb};
+use service_client::api::{RequestError, Verb};
 use service_client::leadership::Leadership;
+use service_client::objects::ObjectKind;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::pacing::Urgency;
 use super::{Attempt, Outcome, Reconciler, Reports, WorkItem, WorkQueue, WriteTarget, run};
 use crate::client::KubeApi;
-use crate::controller::{Controller, Key, ObjectName};
+use crate::controller::{Controller, Key};
 use crate::report::events::Reporter;
 use crate::report::trigger::Event;
 
@@ -48,7 +49,7 @@ impl Reconciler for FakeReconciler {
             failures.iter().position(|(key, _)| *key == name).map_or(Ok(()), |at| Err(failures.remove(at).1))
         };
         attempt
-            .write(WriteTarget::new(Verb::Update, Resource::Slices, &name, None), request, |(), _| {})
+            .write(WriteTarget::new(Verb::Update, ObjectKind::Slices, &name, None), request, |(), _| {})
             .await?;
         Ok(None)
     }
@@ -71,15 +72,8 @@ impl Harness {
         let (metrics, listeners) = Default::default();
         let reports = Reports { api, metrics, listeners, failures: Arc::default(), events };
         let (queue, reconciler) =
-            (Arc::new(WorkQueue::new(Controller::Slices.into(), concurrency, batch)), Arc::new(reconciler));
-        let key_of = |object: &ObjectName| Key::new(Controller::Slices, &object.namespace, &object.name);
-        tokio::spawn(run(
-            Arc::clone(&queue),
-            key_of,
-            Arc::clone(&reconciler),
-            reports,
-            CancellationToken::new(),
-        ));
+            (Arc::new(WorkQueue::new(Controller::Slices, concurrency, batch)), Arc::new(reconciler));
+        tokio::spawn(run(Arc::clone(&queue), Arc::clone(&reconciler), reports, CancellationToken::new()));
         sleep(ms(1)).await;
         Self { queue, reconciler, start: Instant::now() }
     }
@@ -123,13 +117,13 @@ async fn events_during_a_reconcile_cause_one_more_reconcile() {
 #[tokio::test(start_paused = true)]
 async fn a_removal_overtakes_a_backlog_even_if_its_key_already_waits() {
     let harness = Harness::start(2, Duration::ZERO, with_latency(100)).await;
-    (0..600).for_each(|number| harness.enqueue(&number.to_string(), Urgency::UPDATE));
+    (0..600).for_each(|number| harness.enqueue(&number.to_string(), Urgency::Update));
     sleep(ms(10)).await;
-    harness.enqueue("waiting", Urgency::UPDATE);
+    harness.enqueue("waiting", Urgency::Update);
     sleep(ms(10)).await;
     assert_eq!(harness.queue.depth().0, 600);
-    harness.enqueue("waiting", Urgency::REMOVAL);
-    harness.enqueue("new", Urgency::REMOVAL);
+    harness.enqueue("waiting", Urgency::Removal);
+    harness.enqueue("new", Urgency::Removal);
     sleep(ms(70_000)).await;
     assert_eq!([harness.position("waiting"), harness.position("new")], [Some(1), Some(2)]);
     assert_eq!(harness.reconciler.log.lock().len(), 602);
@@ -139,7 +133,7 @@ async fn a_removal_overtakes_a_backlog_even_if_its_key_already_waits() {
 async fn a_retry_runs_even_if_new_events_keep_the_queue_busy() {
     let failures = vec![("retried", RequestError::Unknown(String::new()))].into();
     let harness = Harness::start(1, Duration::ZERO, FakeReconciler { failures, ..with_latency(100) }).await;
-    harness.enqueue("retried", Urgency::UPDATE);
+    harness.enqueue("retried", Urgency::Update);
     for _ in 0..100 {
         sleep(ms(50)).await;
         (0..4).for_each(|number| harness.enqueue(&number.to_string(), Urgency::Now));
@@ -181,7 +175,7 @@ async fn retries_are_rate_limited_during_an_outage_but_not_after_it(
     let harness =
         Harness::start(8, Duration::ZERO, FakeReconciler { outage: Some(error).into(), ..with_latency(1) })
             .await;
-    (0..300).for_each(|number| harness.enqueue(&number.to_string(), Urgency::REMOVAL));
+    (0..300).for_each(|number| harness.enqueue(&number.to_string(), Urgency::Removal));
     sleep(ms(20_000)).await;
     let failed = harness.reconciler.log.lock().len();
     assert!((100..=200).contains(&(failed - first_attempts)), "{failed} attempts in 20 s");
@@ -203,15 +197,15 @@ async fn an_event_does_not_wait_behind_retries(#[case] has_just_failed: bool) {
     let mut names: Vec<_> = (0..300).map(|number| number.to_string()).collect();
     names.sort_by_cached_key(|name| harness.position(name));
     let name = &names[if has_just_failed { 299 } else { 0 }];
-    harness.enqueue(name, Urgency::REMOVAL);
+    harness.enqueue(name, Urgency::Removal);
     sleep(ms(5)).await;
     assert_eq!(harness.reconcile_times(name).last(), Some(&1000), "{name}");
 }
 
 #[rstest::rstest]
-#[case::a_rollout(Urgency::UPDATE, 10, 800, 32..=40)]
-#[case::removals(Urgency::REMOVAL, 3, 150, 20..=24)]
-#[case::edits_by_hand(Urgency::DEBOUNCED, 40, 60, 3..=3)]
+#[case::a_rollout(Urgency::Update, 10, 800, 32..=40)]
+#[case::removals(Urgency::Removal, 3, 150, 20..=24)]
+#[case::edits_by_hand(Urgency::Debounced, 40, 60, 3..=3)]
 #[tokio::test(start_paused = true)]
 async fn a_stream_of_events_is_batched(
     #[case] urgency: Urgency,
@@ -231,7 +225,7 @@ async fn a_stream_of_events_is_batched(
 #[tokio::test(start_paused = true)]
 async fn a_batch_period_delays_only_changes_of_pods() {
     let harness = Harness::start(4, ms(500), with_latency(0)).await;
-    let urgencies = [Urgency::Now, Urgency::REMOVAL, Urgency::UPDATE, Urgency::DEBOUNCED];
+    let urgencies = [Urgency::Now, Urgency::Removal, Urgency::Update, Urgency::Debounced];
     for urgency in urgencies {
         harness.enqueue(&format!("{urgency:?}"), urgency);
     }

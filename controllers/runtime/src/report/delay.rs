@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// The failed reconciles of a key since its last successful reconcile.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Delay {
+pub struct Delay {
     /// When the first failed reconcile began.
     pub(crate) since: Instant,
     /// How many reconciles have failed.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, btree_set};
 use std::time::Duration;
 
+use super::clock::ReconcileId;
 use super::format::{Entry, MORE_ENDPOINTS, SLICE_DELETED, Verdict, print_entries};
 use super::lines::{Named, line_of};
-use super::look::ReconcileId;
 use super::trigger::Trigger;
 use crate::cache::Endpoint;
-use crate::controller::{ControllerId, Key};
+use crate::controller::{Controller, Key};
 use crate::text::Text;
 
 /// How many endpoints one log field names.
@@ -16,7 +16,6 @@ const NAMES_PER_LINE: usize = 20;
 
 /// The endpoints that a reconcile changed. Each is stored as text, in the format of [`entry`](Self::entry).
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct EndpointChanges {
     /// A description of how many endpoints of the Service are ready now.
     pub readiness: Option<String>,
@@ -110,7 +109,7 @@ impl EndpointChanges {
             id = id.map(tracing::field::display),
             "{message}"
         );
-        log_more(key.controller.into(), Named::of(key), None, id, lines);
+        log_more(key.controller, Named::of(key), None, id, lines);
     }
 }
 
@@ -120,7 +119,7 @@ pub(super) fn milliseconds(time: Duration) -> Option<u64> {
 
 /// Logs the endpoints that did not fit on the first line.
 pub(super) fn log_more(
-    controller: ControllerId,
+    controller: Controller,
     named: Named<'_>,
     trigger: Option<&Trigger>,
     id: Option<ReconcileId>,

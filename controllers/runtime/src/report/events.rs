@@ -8,19 +8,21 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::json;
+use service_client::cause::Cause;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::cause::Cause;
+use super::clock::ReconcileId;
 use super::failures::Subject;
 use super::lines::line_of;
-use super::log::{About, Failure, FailureLog};
-use super::look::ReconcileId;
-use super::note::{Note, ObjectEvent};
-use crate::api::{ApiServer, RequestError, Resource, Verb, Write};
-use crate::controller::ControllerId;
+use super::log::{Failure, FailureLog, RequestDetails};
+pub use super::object_event::ObjectEvent;
+use crate::api::{RequestError, Verb, Write};
+use crate::client::KubeApi;
+use crate::controller::Controller;
 use crate::keys;
 use crate::text::Text;
+use service_client::objects::ObjectKind;
 
 /// How many Events may be queued. Further Events are dropped and counted.
 const QUEUE_CAPACITY: usize = 1000;
@@ -39,8 +41,8 @@ const PERIOD: Duration = Duration::from_mins(1);
 /// One or more occurrences of an Event, with the message and the reconcile ID of the last occurrence.
 #[derive(Debug)]
 struct Series {
-    controller: ControllerId,
-    note: ObjectEvent,
+    controller: Controller,
+    content: ObjectEvent,
     reconcile_id: Option<ReconcileId>,
     first: Timestamp,
     last: Timestamp,
@@ -49,12 +51,12 @@ struct Series {
 
 impl Series {
     const fn new(
-        controller: ControllerId,
-        note: ObjectEvent,
+        controller: Controller,
+        content: ObjectEvent,
         reconcile_id: Option<ReconcileId>,
         now: Timestamp,
     ) -> Self {
-        Self { controller, note, reconcile_id, first: now, last: now, count: 1 }
+        Self { controller, content, reconcile_id, first: now, last: now, count: 1 }
     }
 }
 
@@ -74,7 +76,7 @@ struct Budget {
 impl Budgets {
     /// Returns the Event if it may be sent now.
     fn admit(&mut self, event: Series) -> Option<Series> {
-        let ObjectEvent { namespace, name, uid, reason, .. } = &event.note;
+        let ObjectEvent { namespace, name, uid, reason, .. } = &event.content;
         let budget = self.0.entry((namespace.clone(), name.clone(), uid.to_string(), *reason)).or_default();
         if budget.spent < MAX_EVENTS_PER_PERIOD {
             budget.spent += 1;
@@ -98,60 +100,49 @@ impl Budgets {
 /// Queues Events for the API server.
 #[derive(Clone, Debug)]
 pub struct Reporter {
-    notes: mpsc::Sender<(ControllerId, ObjectEvent, Option<ReconcileId>)>,
+    queue: mpsc::Sender<(Controller, ObjectEvent, Option<ReconcileId>)>,
     dropped: Arc<AtomicU64>,
 }
 
 impl Reporter {
     /// Returns a reporter, and the task that sends its Events until all clones of the reporter are dropped. Transient failures are retried.
     /// Every failure is recorded in `failures`.
-    pub fn new(api: Arc<dyn ApiServer>, failures: Arc<FailureLog>) -> (Self, impl Future<Output = ()>) {
-        let (notes, mut waiting) = mpsc::channel(QUEUE_CAPACITY);
+    pub(crate) fn new(api: Arc<KubeApi>, failures: Arc<FailureLog>) -> (Self, impl Future<Output = ()>) {
+        let (queue, mut waiting) = mpsc::channel(QUEUE_CAPACITY);
         let task = async move {
             let mut budgets = Budgets::default();
             let mut period_end = Instant::now() + PERIOD;
             loop {
-                let mut due =
-                    match timeout_at(period_end, waiting.recv()).await {
-                        Ok(Some((controller, note, reconcile_id))) => Vec::from_iter(
-                            budgets.admit(Series::new(controller, note, reconcile_id, Timestamp::now())),
-                        ),
-                        Ok(None) => return,
-                        Err(_) => Vec::new(),
-                    };
+                let mut due = match timeout_at(period_end, waiting.recv()).await {
+                    Ok(Some((controller, content, reconcile_id))) => Vec::from_iter(
+                        budgets.admit(Series::new(controller, content, reconcile_id, Timestamp::now())),
+                    ),
+                    Ok(None) => return,
+                    Err(_) => Vec::new(),
+                };
                 if Instant::now() >= period_end {
                     period_end = Instant::now() + PERIOD;
                     due.extend(budgets.end_period());
                 }
                 for event in due {
-                    create_with_retries(&*api, &failures, &create_request(&event), event.note.reason).await;
+                    create_with_retries(&api, &failures, &create_request(&event), event.content.reason).await;
                 }
             }
         };
-        (Self { notes, dropped: Arc::default() }, task)
-    }
-
-    /// Queues an Event, and logs it if it is a warning. Delivery is not guaranteed.
-    pub fn tell(&self, note: Note) {
-        self.tell_of(note, None);
-    }
-
-    /// Like [`tell`](Self::tell), with the ID of the reconcile that caused the Event.
-    pub fn tell_of(&self, note: Note, reconcile_id: Option<ReconcileId>) {
-        self.emit(note.controller.into(), note.into(), reconcile_id, None);
+        (Self { queue, dropped: Arc::default() }, task)
     }
 
     /// Queues an Event, and logs it if it is a warning. For an Event about a slice, `service_name` is the name of the slice's Service.
     pub(crate) fn emit(
         &self,
-        controller: ControllerId,
-        note: ObjectEvent,
+        controller: Controller,
+        content: ObjectEvent,
         reconcile_id: Option<ReconcileId>,
         service_name: Option<&str>,
     ) {
-        if note.warning {
-            let name_if_kind = |kind: &str| (note.kind == kind).then_some(&*note.name);
-            let namespace = Some(&*note.namespace).filter(|namespace| !namespace.is_empty());
+        if content.warning {
+            let name_if_kind = |kind: &str| (content.kind == kind).then_some(&*content.name);
+            let namespace = Some(&*content.namespace).filter(|namespace| !namespace.is_empty());
             line_of!(
                 controller,
                 warn,
@@ -165,22 +156,18 @@ impl Reporter {
                 servicepool = name_if_kind("ServicePool"),
                 pool = name_if_kind("LoadBalancerPool").or(name_if_kind("IPAddressPool")),
                 slices = name_if_kind("EndpointSlice"),
-                reason = note.reason,
+                reason = content.reason,
                 id = reconcile_id.map(tracing::field::display),
                 "{}",
-                note.message
+                content.message
             );
         }
-        self.enqueue(controller, note, reconcile_id);
+        self.send(controller, content, reconcile_id);
     }
 
-    /// Queues an Event without logging it.
-    pub fn send(&self, note: Note, reconcile_id: Option<ReconcileId>) {
-        self.enqueue(note.controller.into(), note.into(), reconcile_id);
-    }
-
-    fn enqueue(&self, controller: ControllerId, note: ObjectEvent, reconcile_id: Option<ReconcileId>) {
-        if self.notes.try_send((controller, note, reconcile_id)).is_err() {
+    /// Queues an Event without logging it. Delivery is not guaranteed.
+    pub fn send(&self, controller: Controller, content: ObjectEvent, reconcile_id: Option<ReconcileId>) {
+        if self.queue.try_send((controller, content, reconcile_id)).is_err() {
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
             // Log only when the count doubles, so that a full queue does not flood the log.
             if dropped.is_power_of_two() {
@@ -191,21 +178,26 @@ impl Reporter {
 }
 
 /// Creates an Event, retrying while the server is unreachable or overloaded.
-async fn create_with_retries(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reason: &str) {
+async fn create_with_retries(api: &KubeApi, failures: &FailureLog, write: &Write, reason: &str) {
     for attempt in 1..=ATTEMPTS {
         let error = match api.write(write).await {
             // Every attempt uses the same Event name, so `Exists` means that an earlier attempt was stored and its response was lost.
-            Ok(_) | Err(RequestError::Exists(_)) => return failures.works(&Subject::Events),
+            Ok(_) | Err(RequestError::Exists(_)) => return failures.record_success(&Subject::Events),
             Err(error) => error,
         };
         let cause = Cause::of(&error);
-        let has_no_response = cause.is_silence();
-        // `Cause::Unwell` is an overloaded or failing server.
-        let transient = has_no_response || matches!(cause, Cause::Unwell(_) | Cause::Unauthorized);
+        let has_no_response = cause.has_no_response();
+        // `Cause::ServerError` is an overloaded or failing server.
+        let transient = has_no_response || matches!(cause, Cause::ServerError(_) | Cause::Unauthorized);
         let retry_after =
             (transient && attempt < ATTEMPTS).then(|| MAX_RETRY_DELAY.mul_f64(rand::random_range(0.5..1.0)));
-        let about = About { verb: Some(write.verb.name()), object: Some("events"), trigger: Some(reason) };
-        failures.failed(&Subject::Events, &[Failure { about, cause: &cause, why: &error }], retry_after);
+        let details =
+            RequestDetails { verb: Some(write.verb.name()), object: Some("events"), trigger: Some(reason) };
+        failures.record_failure(
+            &Subject::Events,
+            &[Failure { details, cause: &cause, why: &error }],
+            retry_after,
+        );
         let Some(retry_after) = retry_after else { return };
         tokio::time::sleep(retry_after).await;
     }
@@ -221,26 +213,21 @@ fn event_name(object: &str, now: Timestamp) -> String {
     labels.chain([time.as_str()]).collect::<Vec<_>>().join(".")
 }
 
-/// The request that creates an Event at the time `now`.
-#[must_use]
-pub fn event(note: &Note, reconcile_id: Option<ReconcileId>, now: Timestamp) -> Write {
-    create_request(&Series::new(note.controller.into(), note.clone().into(), reconcile_id, now))
-}
-
-fn create_request(Series { controller, note, reconcile_id, first, last, count }: &Series) -> Write {
+fn create_request(Series { controller, content, reconcile_id, first, last, count }: &Series) -> Write {
     let component = controller.names().component;
-    let namespace = if note.namespace.is_empty() { "default".into() } else { Arc::clone(&note.namespace) };
+    let namespace =
+        if content.namespace.is_empty() { "default".into() } else { Arc::clone(&content.namespace) };
     let time = |at: &Timestamp| Timestamp::from_second(at.as_second()).unwrap_or(*at).to_string();
     let mut involved = json!({
-        "apiVersion": note.api_version,
-        "kind": note.kind,
-        "name": &*note.name,
-        "uid": note.uid.to_string(),
+        "apiVersion": content.api_version,
+        "kind": content.kind,
+        "name": &*content.name,
+        "uid": content.uid.to_string(),
     });
-    if !note.namespace.is_empty() {
-        involved["namespace"] = json!(&*note.namespace);
+    if !content.namespace.is_empty() {
+        involved["namespace"] = json!(&*content.namespace);
     }
-    let mut metadata = json!({"name": event_name(&note.name, *last), "namespace": &*namespace});
+    let mut metadata = json!({"name": event_name(&content.name, *last), "namespace": &*namespace});
     if let Some(reconcile_id) = reconcile_id {
         metadata["annotations"] = json!({keys::RECONCILE_ID: reconcile_id.to_string()});
     }
@@ -249,9 +236,9 @@ fn create_request(Series { controller, note, reconcile_id, first, last, count }:
         "kind": "Event",
         "metadata": metadata,
         "involvedObject": involved,
-        "reason": note.reason,
-        "message": note.message.chars().take(1024).collect::<String>(),
-        "type": if note.warning { "Warning" } else { "Normal" },
+        "reason": content.reason,
+        "message": content.message.chars().take(1024).collect::<String>(),
+        "type": if content.warning { "Warning" } else { "Normal" },
         "source": {"component": component},
         "reportingComponent": component,
         "reportingInstance": "",
@@ -261,7 +248,7 @@ fn create_request(Series { controller, note, reconcile_id, first, last, count }:
     });
     Write {
         verb: Verb::Create,
-        resource: Resource::Events,
+        resource: ObjectKind::Events,
         namespace: Some(namespace),
         name: None,
         status: false,
@@ -276,8 +263,8 @@ mod tests {
     fn occurrence(name: &str, reason: &'static str, second: i64) -> Series {
         let mut service = k8s_openapi::api::core::v1::Service::default();
         service.metadata.name = Some(name.to_owned());
-        let note = ObjectEvent::warning(&service, reason, format!("at {second}"));
-        Series::new(ControllerId::LoadBalancer, note, None, Timestamp::from_second(second).unwrap())
+        let content = ObjectEvent::warning(&service, reason, format!("at {second}"));
+        Series::new(Controller::LoadBalancer, content, None, Timestamp::from_second(second).unwrap())
     }
 
     #[test]

@@ -85,7 +85,7 @@ pub mod event {
     /// Another client changed or deleted the Endpoints object.
     pub const ENDPOINTS: &str = "endpoints";
     /// A pod was added, changed or deleted.
-    pub const POD: &str = "pod";
+    pub(crate) const POD: &str = "pod";
     /// Any other event.
     pub const OTHER: &str = "other";
 }
@@ -97,7 +97,6 @@ const MIRRORED: &str = " (mirrored)";
 
 /// An endpoint or a pod in a list: `NAME[ (WHY)][ at ADDRESS][ on NODE]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Entry {
     /// The name of the pod, or the address of an endpoint that has no pod.
     pub name: String,
@@ -179,7 +178,6 @@ fn split_remaining_count(text: &str) -> (&str, usize) {
 
 /// The state of an endpoint in its Service's slices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EndpointState {
     /// It is in no slice.
     Absent,
@@ -223,7 +221,6 @@ pub fn parse_transition(text: &str) -> Option<(EndpointState, EndpointState)> {
 
 /// The numbers of a Service's endpoints in one IP family.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Readiness {
     /// The IP family. It is only logged if the Service has several families.
     pub family: Option<String>,

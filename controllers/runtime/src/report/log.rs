@@ -7,11 +7,11 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use service_client::cause::Cause;
 use tokio::time::Instant;
 
-use super::cause::Cause;
-use super::failures::{EndedIncident, Failures, LogAction, Origin, Span, Subject};
-use super::lines::{self, Named, line_of};
+use super::failures::{EndedIncident, Failures, LogAction, Span, Subject};
+use super::lines::{Named, line_of};
 
 /// The message for an incident that ends without a successful request.
 const NO_LONGER_NEEDED: &str = "the failed request is no longer needed";
@@ -19,24 +19,24 @@ const OPTIONAL_DENIED: &str = "missing RBAC permission; only the affected part i
 
 /// The details of a failed request. Fields that are `None` are omitted from the log line.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct About<'a> {
+pub(crate) struct RequestDetails<'a> {
     /// What triggered the request.
-    pub trigger: Option<&'a str>,
+    pub(crate) trigger: Option<&'a str>,
     /// The API verb.
-    pub verb: Option<&'static str>,
+    pub(crate) verb: Option<&'static str>,
     /// The resource, and the name if it is known.
-    pub object: Option<&'a str>,
+    pub(crate) object: Option<&'a str>,
 }
 
 /// One failed request.
 #[derive(Clone, Copy, Debug)]
-pub struct Failure<'a, E> {
+pub(crate) struct Failure<'a, E> {
     /// The request.
-    pub about: About<'a>,
+    pub(crate) details: RequestDetails<'a>,
     /// The category of the error.
-    pub cause: &'a Cause,
+    pub(crate) cause: &'a Cause,
     /// The server's message, or the error of the connection.
-    pub why: &'a E,
+    pub(crate) why: &'a E,
 }
 
 /// The log of failures. All controllers of a process share one `FailureLog`, so that an outage is logged once.
@@ -57,18 +57,9 @@ impl FailureLog {
     /// Records failed requests. `retry_in` is the time until they are retried.
     ///
     /// Returns whether the subject needs an Event, which is true at the start of an incident and periodically while the incident lasts.
-    pub fn failed<E: Display>(
-        &self,
-        subject: &Subject,
-        failures: &[Failure<'_, E>],
-        retry_in: Option<Duration>,
-    ) -> bool {
-        self.record_failure(&subject.into(), failures, retry_in)
-    }
-
     pub(crate) fn record_failure<E: Display>(
         &self,
-        subject: &Origin,
+        subject: &Subject,
         failures: &[Failure<'_, E>],
         retry_in: Option<Duration>,
     ) -> bool {
@@ -85,40 +76,32 @@ impl FailureLog {
     /// Returns how a failure is logged, and its message.
     fn adjust_if_optional(
         &self,
-        subject: &Origin,
+        subject: &Subject,
         cause: &Cause,
         action: LogAction,
     ) -> (LogAction, &'static str) {
-        let is_optional = matches!(subject, Origin::Watch(resource, _) if self.optional.contains(resource));
+        let is_optional = matches!(subject, Subject::Watch(resource, _) if self.optional.contains(resource));
         match (cause, action) {
             (Cause::Denied(_), LogAction::Start) if is_optional => (action, OPTIONAL_DENIED),
             (Cause::Denied(_), _) if is_optional => (LogAction::DebugOnly, OPTIONAL_DENIED),
-            _ => (action, cause.words().trouble),
+            _ => (action, cause.messages().problem),
         }
     }
 
     /// Records that a request of a subject succeeded, and nothing is left to retry.
-    pub fn works(&self, subject: &Subject) {
-        self.record_success(&subject.into());
-    }
-
-    pub(crate) fn record_success(&self, subject: &Origin) {
+    pub(crate) fn record_success(&self, subject: &Subject) {
         let ended = self.failures.lock().record_success(subject, Instant::now());
         ended.iter().for_each(log_end);
     }
 
     /// Records that the server has responded, which ends an outage.
-    pub fn answered(&self) {
+    pub(crate) fn record_response(&self) {
         let ended = self.failures.lock().record_response(Instant::now());
         ended.iter().for_each(log_end);
     }
 
     /// Records that a subject has no more requests to send.
-    pub fn rests(&self, subject: &Subject) {
-        self.record_idle(&subject.into());
-    }
-
-    pub(crate) fn record_idle(&self, subject: &Origin) {
+    pub(crate) fn record_idle(&self, subject: &Subject) {
         let ended = self.failures.lock().record_idle(subject, Instant::now());
         ended.iter().for_each(log_end);
     }
@@ -128,15 +111,15 @@ impl FailureLog {
 macro_rules! log_about {
     ($level:ident, $subject:expr, [$($more:tt)*], $message:expr) => {{
         let (kind, lease, key) = match $subject {
-            Some(Origin::Watch(kind, _)) => (Some(*kind), None, None),
-            Some(Origin::Lease(name)) => (None, Some(&**name), None),
-            Some(Origin::Key(controller, object)) => (None, None, Some((*controller, object))),
-            Some(Origin::Events) | None => (None, None, None),
+            Some(Subject::Watch(kind, _)) => (Some(*kind), None, None),
+            Some(Subject::Lease(name)) => (None, Some(&**name), None),
+            Some(Subject::Key(controller, object)) => (None, None, Some((*controller, object))),
+            Some(Subject::Events) | None => (None, None, None),
         };
-        let affects = if let Some(Origin::Watch(_, readers)) = $subject { readers.as_deref() } else { None };
+        let affects = if let Some(Subject::Watch(_, readers)) = $subject { readers.as_deref() } else { None };
         let named = key.map(|(controller, object)| Named::of_object(controller, object)).unwrap_or_default();
         match key {
-            Some((controller, object)) => line_of!(
+            Some((controller, _)) => line_of!(
                 controller,
                 $level,
                 controller = controller.name(),
@@ -145,7 +128,7 @@ macro_rules! log_about {
                 servicecidr = named.servicecidr,
                 nodeportrange = named.nodeportrange,
                 servicepool = named.servicepool,
-                pool = lines::pool(controller, object),
+                pool = named.pool,
                 $($more)*
                 "{}",
                 $message
@@ -156,13 +139,13 @@ macro_rules! log_about {
 }
 
 fn log_failure<E: Display>(
-    subject: &Origin,
+    subject: &Subject,
     failure: &Failure<'_, E>,
     action: LogAction,
     message: &str,
     retry_in: Option<Duration>,
 ) {
-    let Failure { about, cause, why } = failure;
+    let Failure { details, cause, why } = failure;
     // The log field `again` holds the time until the retry.
     let again = retry_in.map(rounded).map(tracing::field::debug);
     let span = if let LogAction::Reminder(span) = action { Some(span) } else { None };
@@ -172,10 +155,10 @@ fn log_failure<E: Display>(
                 $level,
                 Some(subject),
                 [
-                    trigger = about.trigger,
-                    verb = about.verb,
-                    object = about.object,
-                    lacks = cause.lacks(),
+                    trigger = details.trigger,
+                    verb = details.verb,
+                    object = details.object,
+                    lacks = cause.missing_permission(),
                     why = %why,
                     again,
                     lasted = span.map(|span| tracing::field::debug(rounded(span.lasted))),
@@ -188,7 +171,7 @@ fn log_failure<E: Display>(
     }
     match action {
         LogAction::DebugOnly => log_at!(debug),
-        LogAction::Start if cause.is_usual() => log_at!(info),
+        LogAction::Start if cause.is_routine() => log_at!(info),
         LogAction::Start | LogAction::Reminder(_) => log_at!(warn),
     }
 }
@@ -198,8 +181,8 @@ fn log_end(incident: &EndedIncident) {
     log_about!(
         info,
         subject.as_ref(),
-        [lacked = cause.lacks(), lasted = ?rounded(*lasted), tries, affected,],
-        if *succeeded { cause.words().over } else { NO_LONGER_NEEDED }
+        [lacked = cause.missing_permission(), lasted = ?rounded(*lasted), tries, affected,],
+        if *succeeded { cause.messages().resolved } else { NO_LONGER_NEEDED }
     );
 }
 
@@ -218,7 +201,7 @@ mod tests {
         let (log, denied) = (FailureLog::with_optional(&["servicecidrs"]), Cause::Denied("list".into()));
         let reminder = LogAction::Reminder(Span { lasted: Duration::from_mins(5), tries: 9, affected: 1 });
         let action =
-            |resource, action| log.adjust_if_optional(&Origin::Watch(resource, None), &denied, action).0;
+            |resource, action| log.adjust_if_optional(&Subject::Watch(resource, None), &denied, action).0;
         assert_eq!(action("servicecidrs", LogAction::Start), LogAction::Start);
         assert_eq!(action("servicecidrs", reminder), LogAction::DebugOnly);
         assert_eq!(action("pods", reminder), reminder);

@@ -1,17 +1,15 @@
 //! The log, Events and metrics of the controllers.
 
-pub use service_client::cause;
-
+pub mod clock;
 pub(crate) mod delay;
 mod endpoints;
 pub mod events;
-pub mod failures;
+pub(crate) mod failures;
 pub mod format;
 pub mod lines;
 pub mod log;
-pub mod look;
 pub mod metrics;
-pub mod note;
+mod object_event;
 pub mod reconcile;
 mod state;
 pub mod trigger;

@@ -8,7 +8,6 @@ use crate::cache::AddressType;
 
 /// Whether a Service can serve traffic, according to its slices. The variants from `Up` to `Down` are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ServiceState {
     /// Every port has a ready endpoint.
     Up,
@@ -70,7 +69,6 @@ impl Serialize for ServiceState {
 
 /// The state of a Service, as in `down` or `down in IPv6`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Verdict {
     /// The worst state of the Service's IP families.
     pub state: ServiceState,

@@ -6,9 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::format::event;
-use crate::index::endpoints::EndpointsChange;
+use crate::index::ServiceChange;
 use crate::index::pods::PodChange;
-use crate::index::{NodeChange, ServiceChange};
 use crate::text::Text;
 
 /// An event that triggers a reconcile.
@@ -16,10 +15,6 @@ use crate::text::Text;
 pub enum Event {
     /// The controller starts.
     Start,
-    /// The API server was restored from a backup.
-    Restored,
-    /// The slices of an idle Service are merged. Only deprecated code that is kept for compatibility uses this event.
-    Packing,
     /// A Service was added.
     ServiceAdded,
     /// A Service changed.
@@ -40,8 +35,6 @@ pub enum Event {
     PodTerminating,
     /// A node was added, or changed its zone.
     NodeChanged,
-    /// A node was deleted.
-    NodeDeleted,
     /// The zones' shares of the CPU changed.
     ZoneShares,
     /// Another client changed a slice.
@@ -67,19 +60,16 @@ pub enum Event {
     /// A NodePort was deleted.
     NodePortDeleted,
     /// An address or a port was released, and a Service may be waiting for it.
-    CameFree,
+    ValueReleased,
     /// A ServiceCIDR, a NodePortRange or a ServicePool changed.
     RangesOrPools,
-    /// The fill level of a range or pool changed, because addresses or ports were allocated or released.
-    Fill,
+    /// The usage of a range or pool changed, because addresses or ports were allocated or released.
+    UsageChanged,
     /// A timer expired. The previous reconcile had asked to be repeated after a delay.
     Time,
 }
 
 impl Event {
-    /// The preferred name of [`Self::Fill`].
-    pub const USAGE_CHANGED: Self = Self::Fill;
-
     /// The event for a change of a Service.
     #[must_use]
     pub const fn of_service(change: &ServiceChange) -> Self {
@@ -88,18 +78,6 @@ impl Event {
             (None, Some(_)) => Self::ServiceAdded,
             (Some(_), Some(_)) => Self::ServiceChanged,
         }
-    }
-
-    /// The event for a change of a node.
-    #[must_use]
-    pub const fn of_node(change: &NodeChange) -> Self {
-        if change.gone { Self::NodeDeleted } else { Self::NodeChanged }
-    }
-
-    /// The event for a change of an `Endpoints` object.
-    #[must_use]
-    pub const fn of_endpoints(change: &EndpointsChange) -> Self {
-        if change.gone { Self::EndpointsDeleted } else { Self::EndpointsChanged }
     }
 
     /// The event for a change of a pod.
@@ -133,8 +111,6 @@ impl Event {
     const fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::Start => ("", "start of the controller"),
-            Self::Restored => ("", "restore of the API server"),
-            Self::Packing => ("", "packing"),
             Self::ServiceAdded => ("service", "added"),
             Self::ServiceChanged => ("service", "changed"),
             Self::ServiceDeleted => ("service", "deleted"),
@@ -145,7 +121,6 @@ impl Event {
             Self::PodNotReady => ("pod", "not ready"),
             Self::PodTerminating => ("pod", "terminating"),
             Self::NodeChanged => ("node", "added or changed"),
-            Self::NodeDeleted => ("node", "deleted"),
             Self::ZoneShares => ("node", "changed the zones' shares of CPU"),
             Self::SliceChanged => ("endpointslice", "changed by another client"),
             Self::SliceDeleted => ("endpointslice", "deleted by another client"),
@@ -158,9 +133,9 @@ impl Event {
             Self::NodePortAdded => ("nodeport", "added"),
             Self::NodePortChanged => ("nodeport", "changed"),
             Self::NodePortDeleted => ("nodeport", "deleted"),
-            Self::CameFree => ("", "an address or port was released"),
+            Self::ValueReleased => ("", "an address or port was released"),
             Self::RangesOrPools => ("", "a range or pool changed"),
-            Self::USAGE_CHANGED => ("", "allocations changed"),
+            Self::UsageChanged => ("", "allocations changed"),
             Self::Time => ("", "scheduled recheck"),
         }
     }
@@ -185,7 +160,7 @@ impl Trigger {
     }
 
     /// Records an event. `name` is the name of the object that the event is about.
-    pub fn note(&mut self, event: Event, name: Option<&Text>) {
+    pub(crate) fn record(&mut self, event: Event, name: Option<&Text>) {
         match self.first {
             None => self.first = Some((event, name.map(Arc::clone))),
             Some(_) => self.more = self.more.saturating_add(1),
@@ -199,7 +174,7 @@ impl Trigger {
 
     /// Prepares the trigger of a retry. `failed` is the trigger of the failed reconcile, and `self` has the events that arrived since that
     /// reconcile began. Afterwards, `self` has the events of both.
-    pub fn again(&mut self, failed: Self) {
+    pub(crate) fn merge_failed(&mut self, failed: Self) {
         let newer_events = self.more + u32::from(self.first.is_some());
         let detail = self.detail.take().or(failed.detail);
         *self =
@@ -208,7 +183,7 @@ impl Trigger {
 
     /// The first event.
     #[must_use]
-    pub fn event(&self) -> Option<Event> {
+    pub(crate) fn event(&self) -> Option<Event> {
         self.first.as_ref().map(|(event, _)| *event)
     }
 
@@ -260,22 +235,22 @@ mod tests {
     fn the_first_event_is_named_and_the_others_are_counted() {
         let mut trigger = Trigger::default();
         assert_eq!(trigger.to_string(), "unknown");
-        trigger.note(Event::PodNotReady, Some(&"web-1".into()));
+        trigger.record(Event::PodNotReady, Some(&"web-1".into()));
         assert_eq!(trigger.to_string(), "pod web-1 not ready");
-        trigger.note(Event::PodReady, Some(&"web-2".into()));
+        trigger.record(Event::PodReady, Some(&"web-2".into()));
         assert_eq!(trigger.to_string(), "pod web-1 not ready and 1 more event");
-        trigger.note(Event::ServiceChanged, None);
+        trigger.record(Event::ServiceChanged, None);
         assert_eq!(trigger.to_string(), "pod web-1 not ready and 2 more events");
-        assert_eq!(Trigger::of(Event::Packing).to_string(), "packing");
+        assert_eq!(Trigger::of(Event::Time).to_string(), "scheduled recheck");
         assert_eq!(Trigger::of(Event::ServiceAdded).to_string(), "service added");
     }
 
     #[test]
     fn a_retry_keeps_its_first_event() {
         let (mut failed, mut newer_events) = (Trigger::of(Event::ServiceChanged), Trigger::default());
-        failed.note(Event::PodReady, Some(&"web-1".into()));
-        newer_events.note(Event::PodDeleted, Some(&"web-2".into()));
-        newer_events.again(failed);
+        failed.record(Event::PodReady, Some(&"web-1".into()));
+        newer_events.record(Event::PodDeleted, Some(&"web-2".into()));
+        newer_events.merge_failed(failed);
         assert_eq!(newer_events.to_string(), "service changed and 2 more events, again");
     }
 }

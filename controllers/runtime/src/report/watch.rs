@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use service_client::api::WatchError;
+use service_client::cause::Cause;
 use service_client::objects::ObjectKind;
 use service_client::watch::guard::Observer;
 
-use super::cause::Cause;
-use super::failures::Origin;
-use super::log::{About, Failure, FailureLog};
+use super::failures::Subject;
+use super::log::{Failure, FailureLog, RequestDetails};
 use super::metrics::WatchMetrics;
 
 /// The [`Observer`] that reports on the watch of one resource.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct WatchReport {
     resource: &'static str,
     metrics: WatchMetrics,
@@ -38,40 +37,41 @@ impl WatchReport {
     }
 
     /// Identifies this watch in the failure log.
-    fn origin(&self) -> Origin {
+    fn subject(&self) -> Subject {
         let readers: Vec<&str> = self.readers.lock().iter().copied().collect();
-        Origin::Watch(self.resource, (!readers.is_empty()).then(|| readers.join(",").into()))
+        Subject::Watch(self.resource, (!readers.is_empty()).then(|| readers.join(",").into()))
     }
 }
 
 impl Observer for WatchReport {
-    fn answered(&self, _: ObjectKind) {
-        self.failures.answered();
+    fn on_response(&self, _: ObjectKind) {
+        self.failures.record_response();
     }
 
-    fn listed(&self, _: ObjectKind) {
+    fn on_list(&self, _: ObjectKind) {
         self.metrics.count_list(self.resource);
     }
 
-    fn undecodable(&self, _: ObjectKind) {
+    fn on_undecodable(&self, _: ObjectKind) {
         self.metrics.count_undecodable(self.resource);
     }
 
-    fn works(&self, _: ObjectKind) {
-        self.failures.record_success(&self.origin());
+    fn on_healthy(&self, _: ObjectKind) {
+        self.failures.record_success(&self.subject());
     }
 
-    fn failed(&self, kind: ObjectKind, error: &WatchError, retry_in: Duration) {
+    fn on_failure(&self, kind: ObjectKind, error: &WatchError, retry_in: Duration) {
         if error.is_not_served(kind) {
             // If the server does not serve the kind, the watch counts as working.
-            return self.works(kind);
+            return self.on_healthy(kind);
         }
         self.metrics.count_error(self.resource);
-        // `WatchError::Back` means that the API server was restored from a backup. The restore is logged after the next list, once
+        // `WatchError::Restored` means that the API server was restored from a backup. The restore is logged after the next list, once
         // for all kinds.
-        if !matches!(error, WatchError::Back { .. }) {
-            let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
-            self.failures.record_failure(&self.origin(), &[failure], Some(retry_in));
+        if !matches!(error, WatchError::Restored { .. }) {
+            let failure =
+                Failure { details: RequestDetails::default(), cause: &Cause::of_watch(error), why: error };
+            self.failures.record_failure(&self.subject(), &[failure], Some(retry_in));
         }
     }
 }

@@ -126,10 +126,10 @@ pub(super) fn round_for_log(time: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Resource;
+    use service_client::objects::ObjectKind;
 
     fn written(verb: Verb, endpoints: Option<usize>) -> Written {
-        let (sent, took, resource) = (Duration::ZERO, Duration::ZERO, Resource::Slices);
+        let (sent, took, resource) = (Duration::ZERO, Duration::ZERO, ObjectKind::Slices);
         Written {
             verb,
             resource,
@@ -137,7 +137,7 @@ mod tests {
             before: None,
             after: None,
             endpoints,
-            place: 0,
+            index: 0,
             sent,
             took,
         }

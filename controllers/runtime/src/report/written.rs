@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::api::{Resource, Verb};
+use crate::api::Verb;
+use service_client::objects::ObjectKind;
 
 /// A successful write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,7 +11,7 @@ pub struct Written {
     /// The API verb.
     pub verb: Verb,
     /// The resource of the written object.
-    pub resource: Resource,
+    pub resource: ObjectKind,
     /// The name of the written object.
     pub name: String,
     /// The resource version before the write, if the object existed and its version is known.
@@ -20,7 +21,7 @@ pub struct Written {
     /// For a slice, the number of its endpoints after the write.
     pub endpoints: Option<usize>,
     /// The position among the writes of the reconcile, starting at 0.
-    pub place: u64,
+    pub index: u64,
     /// How long after the start of the reconcile it was sent.
     pub sent: Duration,
     /// How long the response took.

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
-use service_controllers::controller::Controller;
 use service_controllers::runtime::Settings;
 use service_controllers::shadow::{Differences, Withheld};
-use tokio::time::Instant;
+use service_controllers_runtime::controller::Controller;
 
 use super::store::{Store, split_path};
 use crate::server::{Server, hang, respond};
@@ -56,7 +55,7 @@ impl Replay {
     /// Returns the state of a case before its first step.
     pub(crate) fn of(case: &Value) -> Self {
         let names = case["controllers"].as_array().unwrap();
-        let enabled = Controller::ALL
+        let enabled = Controller::UPSTREAM
             .into_iter()
             .filter(|controller| names.contains(&controller.name().into()))
             .collect();
@@ -82,10 +81,10 @@ impl Replay {
             mirroring_max_endpoints_per_subset: number("mirroring-max-endpoints-per-subset").unwrap_or(1000),
             ..Settings::default()
         };
-        let differences = Differences::register(&mut Registry::default());
+        let differences = Differences::new(&mut Registry::default(), Duration::from_secs(5));
         let client = differences.withhold(&self.server().client());
         Running::start(client, settings).stop_after(Duration::from_secs(1)).await;
-        differences.lasting(Duration::ZERO, Instant::now())
+        differences.lasting(Duration::ZERO)
     }
 
     /// A server that serves the current objects, and whose watches deliver nothing.

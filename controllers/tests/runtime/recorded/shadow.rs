@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use service_controllers::controller::Controller;
-use service_controllers::differences::{Difference, Named, RelatedObjects, name};
 use service_controllers::shadow::Withheld;
+use service_controllers_endpoints::differences::{Difference, Named, RelatedObjects, name};
+use service_controllers_runtime::controller::Controller;
 
 use super::replay::{Bindings, Replay, substitute_text};
 use super::store::{Store, split_path};

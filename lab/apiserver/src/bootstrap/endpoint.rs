@@ -7,19 +7,13 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use super::{SyncMode, new_metadata, put};
+use super::{new_metadata, put};
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::strategy::Context;
 
-/// Creates the Endpoints and the EndpointSlice if they are missing. Also repairs them, unless this server is an additional server
-/// on a shared store, in which case another server may have written them.
-pub(super) fn publish(
-    tx: &mut Tx<'_>,
-    ctx: &Context<'_>,
-    address: SocketAddr,
-    mode: SyncMode,
-) -> Result<(), ApiError> {
+/// Creates the Endpoints and the EndpointSlice if they are missing. Otherwise repairs them.
+pub(super) fn publish(tx: &mut Tx<'_>, ctx: &Context<'_>, address: SocketAddr) -> Result<(), ApiError> {
     for (group, resource, wanted) in [
         ("", "endpoints", endpoints(ctx, address)),
         ("discovery.k8s.io", "endpointslices", slice(ctx, address)),
@@ -30,9 +24,6 @@ pub(super) fn publish(
             put(tx, ctx, id, None, wanted)?;
             continue;
         };
-        if mode == SyncMode::Additional {
-            continue;
-        }
         if stored.get("addressType") != wanted.get("addressType") {
             // The address type of a slice is immutable.
             tx.delete(id, "default", "kubernetes", stored).map_err(ApiError::from)?;

@@ -44,15 +44,15 @@ const NETWORKING: &str = "networking.k8s.io";
 
 /// The server flags that affect the system objects.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// One range, or two of different families.
-    pub service_cidrs: Vec<IpNet>,
+    pub(crate) service_cidrs: Vec<IpNet>,
     /// Whether the ranges come from the flag or from its default.
-    pub origin: RangeOrigin,
+    pub(crate) origin: RangeOrigin,
     /// `--service-node-port-range`.
-    pub node_ports: NodePortRange,
+    pub(crate) node_ports: NodePortRange,
     /// The endpoint of `default/kubernetes`. It is not a loopback address, and it has the IP family of the first range.
-    pub advertise: SocketAddr,
+    pub(crate) advertise: SocketAddr,
 }
 
 /// The source of a server's Service ranges. If the stored ranges differ from the server's, the warning names this source, so that the
@@ -71,7 +71,7 @@ pub enum RangeOrigin {
 pub enum BootstrapError {
     /// A system object could not be created.
     #[error("cannot create {what}: {reason}")]
-    Refused {
+    Rejected {
         /// A description of the object.
         what: &'static str,
         /// The error that the write returned.
@@ -84,7 +84,7 @@ pub enum BootstrapError {
 
 /// A warning for the operator. It does not stop the server.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Notice {
+pub(crate) enum Notice {
     /// The ranges of the stored default ServiceCIDR differ from the ranges that this server was started with.
     #[error("{0}")]
     RangeDiffers(String),
@@ -108,7 +108,7 @@ pub enum Notice {
 ///
 /// # Errors
 /// If a write to the store fails. A stored object that differs from the flags is not an error, and is reported as a notice.
-pub fn run(
+pub(crate) fn run(
     store: &Store<LabIndex>,
     registry: &Registry,
     settings: &Settings,
@@ -117,17 +117,8 @@ pub fn run(
     ensure_system_objects(store, registry, settings, SyncMode::Start, now)
 }
 
-/// The role of a server in maintaining the system objects while several servers share a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keeper {
-    /// The server that opened the store. It also reverts edits.
-    First,
-    /// An additional server. It only creates missing objects.
-    Another,
-}
-
 /// Reconciles the system objects every few seconds and shortly after one of them changes, until `closing` is cancelled.
-pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: CancellationToken) {
+pub(crate) async fn maintain(api: Arc<Api>, settings: Settings, closing: CancellationToken) {
     let kinds = [
         (NETWORKING, "servicecidrs"),
         (service_api::crds::GROUP, "nodeportranges"),
@@ -138,10 +129,6 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
     ];
     let mut events =
         follow(&api, kinds.iter().filter_map(|(group, resource)| api.registry.id(group, resource)));
-    let mode = match keeper {
-        Keeper::First => SyncMode::Primary,
-        Keeper::Another => SyncMode::Additional,
-    };
     let mut resync = tokio::time::interval_at(tokio::time::Instant::now() + RESYNC_INTERVAL, RESYNC_INTERVAL);
     resync.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -155,7 +142,8 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
                 tokio::time::sleep(REPAIR_DELAY).await;
             }
         }
-        let result = ensure_system_objects(&api.store, &api.registry, &settings, mode, Timestamp::now());
+        let result =
+            ensure_system_objects(&api.store, &api.registry, &settings, SyncMode::Resync, Timestamp::now());
         if let Err(error) = result {
             tracing::error!(%error, "failed to reconcile the system objects");
         }
@@ -176,10 +164,8 @@ fn is_relevant(event: &Event) -> bool {
 enum SyncMode {
     /// The server is starting. Its flags are applied, and differences from the stored objects are reported.
     Start,
-    /// The first server is running. It creates missing objects and repairs the endpoint. Like upstream, it keeps edits of the Service.
-    Primary,
-    /// An additional server is running. It only creates missing objects.
-    Additional,
+    /// The server is running. It creates missing objects and repairs the endpoint. Like upstream, it keeps edits of the Service.
+    Resync,
 }
 
 fn ensure_system_objects(
@@ -208,13 +194,13 @@ fn ensure_system_objects(
         commit(store, "Service default/kubernetes", |tx| ensure_default_service(tx, &ctx, settings, mode));
     match created {
         Ok(()) => {}
-        Err(BootstrapError::Refused { reason, .. }) => {
+        Err(BootstrapError::Rejected { reason, .. }) => {
             notices.push(Notice::NoDefaultService(reason.to_string()));
         }
         Err(error) => return Err(error),
     }
     commit(store, "the endpoint of default/kubernetes", |tx| {
-        endpoint::publish(tx, &ctx, settings.advertise, mode)
+        endpoint::publish(tx, &ctx, settings.advertise)
     })?;
     Ok(notices)
 }
@@ -243,7 +229,7 @@ fn commit<T>(
     work: impl FnOnce(&mut Tx<'_>) -> Result<T, ApiError>,
 ) -> Result<T, BootstrapError> {
     store.write(work).map_err(|error| match error {
-        WriteError::Aborted(reason) => BootstrapError::Refused { what, reason },
+        WriteError::Aborted(reason) => BootstrapError::Rejected { what, reason },
         WriteError::Storage(error) => BootstrapError::Storage(error),
     })
 }

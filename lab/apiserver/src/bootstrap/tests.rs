@@ -71,7 +71,7 @@ fn a_different_range_is_reported_and_not_applied() {
     assert_eq!(lab.names("", "events"), ["kubernetes.kubernetesdefaultservicecidrinconsistent"]);
     let before = lab.revision();
     let new_settings = settings(&["10.200.0.0/16"], 6443);
-    ensure_system_objects(&lab.store, &lab.registry, &new_settings, SyncMode::Primary, Timestamp::UNIX_EPOCH)
+    ensure_system_objects(&lab.store, &lab.registry, &new_settings, SyncMode::Resync, Timestamp::UNIX_EPOCH)
         .unwrap();
     assert_eq!(lab.revision(), before, "reported only once");
     assert_eq!(
@@ -115,7 +115,7 @@ fn deleted_system_objects_are_recreated() {
     assert_eq!(lab.get("", "endpoints", "default", "kubernetes"), None);
     let settings = settings(&["10.96.0.0/12"], 6443);
     let notices =
-        ensure_system_objects(&lab.store, &lab.registry, &settings, SyncMode::Primary, Timestamp::UNIX_EPOCH);
+        ensure_system_objects(&lab.store, &lab.registry, &settings, SyncMode::Resync, Timestamp::UNIX_EPOCH);
     assert_eq!(notices.unwrap(), []);
     assert!(lab.get(NETWORKING, "servicecidrs", "", "kubernetes").is_some());
     assert_eq!(
@@ -166,7 +166,7 @@ fn labels_added_to_system_objects_are_kept() {
         edit(&lab, kind, |object| object["metadata"]["labels"]["a"] = json!("b")).unwrap();
     }
     let before = lab.revision();
-    reconcile_again(&lab, SyncMode::Primary);
+    reconcile_again(&lab, SyncMode::Resync);
     reconcile_again(&lab, SyncMode::Start);
     assert_eq!(lab.revision(), before, "other clients' labels do not trigger a write");
 }
@@ -187,11 +187,7 @@ fn edited_endpoints_are_repaired() {
     })
     .unwrap();
     assert_ne!(endpoints_of(&lab), expected_endpoints);
-    // A second server on the store does not repair the edited objects.
-    let before = lab.revision();
-    reconcile_again(&lab, SyncMode::Additional);
-    assert_eq!(lab.revision(), before);
-    reconcile_again(&lab, SyncMode::Primary);
+    reconcile_again(&lab, SyncMode::Resync);
     assert_eq!(endpoints_of(&lab), expected_endpoints);
     let labels = |(group, resource): (&str, &str)| {
         lab.get(group, resource, "default", "kubernetes").unwrap()["metadata"]["labels"].clone()
@@ -199,7 +195,7 @@ fn edited_endpoints_are_repaired() {
     assert_eq!(labels(ENDPOINTS), json!({"endpointslice.kubernetes.io/skip-mirror": "true"}));
     assert_eq!(labels(SLICES), json!({"kubernetes.io/service-name": "kubernetes", "mine": "1"}));
     let before = lab.revision();
-    reconcile_again(&lab, SyncMode::Primary);
+    reconcile_again(&lab, SyncMode::Resync);
     assert_eq!(lab.revision(), before);
 }
 
@@ -226,7 +222,7 @@ fn an_edited_service_is_repaired_at_the_next_start() {
     })
     .unwrap();
     let before = lab.revision();
-    reconcile_again(&lab, SyncMode::Primary);
+    reconcile_again(&lab, SyncMode::Resync);
     assert_eq!(lab.revision(), before, "a running server does not revert the edit");
     reconcile_again(&lab, SyncMode::Start);
     assert_eq!(lab.get("", "services", "default", "kubernetes").unwrap()["spec"], created["spec"]);
@@ -264,7 +260,7 @@ async fn an_edit_is_reverted_while_the_server_runs() {
     let api = Arc::new(lab.into_api());
     let closing = CancellationToken::new();
     let settings = settings(&["10.96.0.0/12"], 6443);
-    let reconcile_task = tokio::spawn(keep(Arc::clone(&api), settings, Keeper::First, closing.clone()));
+    let reconcile_task = tokio::spawn(maintain(Arc::clone(&api), settings, closing.clone()));
     let local = crate::local::Local::new(api, "test");
     let kind = ("", "endpoints");
     let (_, mut watch) = local.list_and_watch(kind).unwrap();
@@ -292,7 +288,7 @@ async fn the_default_node_port_range_is_recreated_despite_unrelated_events(
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let api = Arc::new(lab.into_api());
     let settings = settings(&["10.96.0.0/12"], 6443);
-    let task = tokio::spawn(keep(Arc::clone(&api), settings, Keeper::First, CancellationToken::new()));
+    let task = tokio::spawn(maintain(Arc::clone(&api), settings, CancellationToken::new()));
     if is_watched {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

@@ -25,7 +25,7 @@ impl Token {
     }
 
     /// Generates an unguessable token: a random UUID (122 random bits) in hexadecimal.
-    pub fn random() -> Self {
+    pub(crate) fn random() -> Self {
         Self(uuid::Uuid::new_v4().simple().to_string().into())
     }
 
@@ -52,7 +52,7 @@ pub(crate) enum Identity {
 }
 
 /// Whether the path is readable without a token, because upstream also lets anonymous clients read it.
-pub fn is_open(path: &str) -> bool {
+pub(crate) fn is_open(path: &str) -> bool {
     ["/healthz", "/livez", "/readyz"]
         .iter()
         .any(|root| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))

@@ -10,7 +10,7 @@ use service_api::status;
 
 use crate::decode::{self, Media};
 use crate::patch::PatchForm;
-use crate::protobuf::{self, Unreadable};
+use crate::protobuf::{self, BodyError};
 use crate::registry::error::ApiError;
 
 use super::negotiate::media_type;
@@ -89,7 +89,7 @@ pub(crate) fn value(bytes: &[u8], media: Media, api_version: &str, kind: &str) -
         Media::Yaml => json(&decode::yaml_to_json(bytes)?.0),
         Media::Protobuf => {
             protobuf::to_json(bytes, api_version, kind).map_err(|unreadable| match unreadable {
-                Unreadable::Envelope(fault) | Unreadable::Object { fault, .. } => fault.to_string(),
+                BodyError::Envelope(fault) | BodyError::Object { fault, .. } => fault.to_string(),
             })
         }
     }

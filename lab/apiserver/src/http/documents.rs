@@ -27,11 +27,11 @@ const VERSION: &str = "v1.36.2+service-lab";
 
 /// The state behind the readiness and liveness checks.
 #[derive(Clone, Debug, Default)]
-pub struct Health(Arc<AtomicBool>);
+pub(crate) struct Health(Arc<AtomicBool>);
 
 impl Health {
     /// Marks the server as ready or not ready.
-    pub fn set_ready(&self, ready: bool) {
+    pub(crate) fn set_ready(&self, ready: bool) {
         self.0.store(ready, Ordering::Release);
     }
 
@@ -114,7 +114,7 @@ fn plain(code: StatusCode, body: impl Into<Body>) -> Response<Body> {
 }
 
 /// `GET /version`.
-pub fn version() -> Value {
+pub(crate) fn version() -> Value {
     json!({
         "major": "1", "minor": MINOR, "emulationMajor": "1", "emulationMinor": MINOR,
         "minCompatibilityMajor": "1", "minCompatibilityMinor": "35",
@@ -125,7 +125,7 @@ pub fn version() -> Value {
 }
 
 /// The prebuilt discovery documents.
-pub struct Discovery {
+pub(crate) struct Discovery {
     core: Value,
     groups: Value,
     aggregated_core: Bytes,
@@ -134,7 +134,7 @@ pub struct Discovery {
 
 impl Discovery {
     /// Builds the documents of a registry, for clients that reach the server at `address`.
-    pub fn new(registry: &Registry, address: &str) -> Self {
+    pub(crate) fn new(registry: &Registry, address: &str) -> Self {
         let bytes = |value: &Value| Bytes::from(serde_json::to_vec(value).unwrap_or_default());
         Self {
             core: discovery::core_versions(address),
@@ -145,7 +145,7 @@ impl Discovery {
     }
 
     /// Serves `GET /api` if `core` is true, and `GET /apis` otherwise.
-    pub fn roots(&self, parts: &Parts, core: bool) -> Result<Response<Body>, ApiError> {
+    pub(crate) fn roots(&self, parts: &Parts, core: bool) -> Result<Response<Body>, ApiError> {
         if wants_aggregated(header(&parts.headers, ACCEPT)) {
             let body = if core { &self.aggregated_core } else { &self.aggregated };
             return Ok(respond::text(StatusCode::OK, discovery::AGGREGATED, body.clone()));
@@ -156,7 +156,7 @@ impl Discovery {
 }
 
 /// Serves `GET /apis/{group}`, `/api/v1` and `/apis/{group}/{version}`. Returns `None` if there is no such document.
-pub fn discover(registry: &Registry, parts: &Parts) -> Option<Result<Response<Body>, ApiError>> {
+pub(crate) fn discover(registry: &Registry, parts: &Parts) -> Option<Result<Response<Body>, ApiError>> {
     let segments: Vec<_> = parts.uri.path().trim_matches('/').split('/').collect();
     let value = match segments.as_slice() {
         ["api", version] => discovery::resources(registry, "", version),
@@ -177,7 +177,7 @@ pub(crate) fn is_api_group_path(registry: &Registry, uri_path: &str) -> bool {
 }
 
 /// Returns the plain-text 404 for unknown paths.
-pub(crate) fn no_such_page() -> Response<Body> {
+pub(crate) fn not_found_page() -> Response<Body> {
     plain(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
@@ -193,7 +193,7 @@ pub(crate) fn rendering(parts: &Parts) -> Result<Rendering, ApiError> {
 }
 
 /// Serves `GET /openapi/v2`, `/openapi/v3` and the documents under it. Returns `None` if there is no such document.
-pub fn open_api(parts: &Parts) -> Option<Response<Body>> {
+pub(crate) fn open_api(parts: &Parts) -> Option<Response<Body>> {
     let path = parts.uri.path().strip_prefix('/')?;
     let document = match path {
         "openapi/v2" if header(&parts.headers, ACCEPT).is_some_and(|a| a.contains(openapi::V2_PROTOBUF)) => {
@@ -229,7 +229,7 @@ pub fn open_api(parts: &Parts) -> Option<Response<Body>> {
 }
 
 /// `GET /`, which lists the served paths.
-pub fn paths(registry: &Registry) -> Value {
+pub(crate) fn paths(registry: &Registry) -> Value {
     let mut paths = vec![
         "/api".to_owned(),
         "/api/v1".to_owned(),

@@ -22,15 +22,15 @@ const MAX_BYTES_IN_FLIGHT: usize = 6 << 20;
 
 /// Limits the total size of the heavy requests in flight.
 #[derive(Clone, Debug)]
-pub struct Heavy(Arc<Semaphore>);
+pub(crate) struct HeavyRequests(Arc<Semaphore>);
 
-impl Default for Heavy {
+impl Default for HeavyRequests {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(MAX_BYTES_IN_FLIGHT / BYTES_PER_PERMIT)))
     }
 }
 
-impl Heavy {
+impl HeavyRequests {
     /// Waits until there is capacity for `bytes`, then runs `work` on a blocking thread.
     ///
     /// # Errors
@@ -60,7 +60,7 @@ mod tests {
 
     #[tokio::test]
     async fn heavy_work_runs_on_another_thread_with_limited_concurrency() {
-        let heavy = Heavy::default();
+        let heavy = HeavyRequests::default();
         let test_thread = std::thread::current().id();
         let heavy_thread = heavy.run(MAX_LIGHT_BYTES + 1, || std::thread::current().id()).await.unwrap();
         assert_ne!(test_thread, heavy_thread);
@@ -85,7 +85,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_returns_an_error_and_releases_its_permits() {
-        let heavy = Heavy::default();
+        let heavy = HeavyRequests::default();
         let fails = || -> () { std::panic::resume_unwind(Box::new("on purpose")) };
         assert_eq!(heavy.run(usize::MAX, fails).await.unwrap_err().code(), 500);
         heavy.run(usize::MAX, || ()).await.unwrap();

@@ -41,7 +41,7 @@ struct DurationLabels {
 }
 
 /// The counts and durations of requests.
-pub struct RequestMetrics {
+pub(crate) struct RequestMetrics {
     registry: Metrics,
     requests: Family<Labels, Counter>,
     durations: Family<DurationLabels, Histogram>,
@@ -64,7 +64,7 @@ impl Default for RequestMetrics {
 
 impl RequestMetrics {
     /// Records a completed request.
-    pub fn observe(
+    pub(crate) fn observe(
         &self,
         registry: &Registry,
         parts: &Parts,
@@ -115,10 +115,10 @@ impl RequestMetrics {
     }
 
     /// Returns all series in Prometheus' text format. The gauges are read from the store during the call.
-    pub fn render(&self, store: &Store) -> Result<String, fmt::Error> {
+    pub(crate) fn render(&self, store: &Store) -> Result<String, fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode_registry(&mut text, &self.registry)?;
         text.push_str(&crate::metrics::render(store)?);
-        Ok(crate::metrics::plain(&text))
+        Ok(service_api::metrics_text::plain(&text))
     }
 }

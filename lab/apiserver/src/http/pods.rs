@@ -29,13 +29,12 @@ pub enum ParentKind {
     /// A Service, which supports only `proxy`.
     Service,
 }
-pub use ParentKind as Whose;
 
 /// A request for a subresource of a pod or a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PodRequest<'a> {
     /// The kind of the object.
-    pub whose: ParentKind,
+    pub parent_kind: ParentKind,
     /// The namespace of the object.
     pub namespace: &'a str,
     /// The name of the object.
@@ -52,16 +51,16 @@ pub struct PodRequest<'a> {
 
 impl<'a> PodRequest<'a> {
     /// Parses a path. Returns `None` if it does not address one of these subresources.
-    pub fn of(path: &'a str) -> Option<Self> {
+    pub(crate) fn of(path: &'a str) -> Option<Self> {
         let mut parts = path.strip_prefix("/api/v1/namespaces/")?.splitn(4, '/');
         let (namespace, resource, id, verb) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-        let whose = match resource {
+        let parent_kind = match resource {
             "pods" => ParentKind::Pod,
             "services" => ParentKind::Service,
             _ => return None,
         };
         let (word, rest) = verb.split_at(verb.find('/').unwrap_or(verb.len()));
-        let verb = match (whose, word) {
+        let verb = match (parent_kind, word) {
             (_, "proxy") => PodVerb::Proxy,
             (ParentKind::Pod, "log") => PodVerb::Log,
             (ParentKind::Pod, "exec") => PodVerb::Exec,
@@ -75,7 +74,7 @@ impl<'a> PodRequest<'a> {
             _ => ("", id, ""),
         };
         let is_complete = !namespace.is_empty() && !name.is_empty();
-        is_complete.then_some(Self { whose, namespace, name, verb, scheme, port, rest })
+        is_complete.then_some(Self { parent_kind, namespace, name, verb, scheme, port, rest })
     }
 }
 
@@ -91,12 +90,12 @@ fn scheme_name_port(id: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// A future that resolves to the response.
-pub type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
 
 /// The component that runs pods and serves their subresources.
 pub trait PodServer: Send + Sync {
     /// Handles a request for an existing pod or Service.
-    fn answer(&self, pod_request: PodRequest<'_>, request: Request) -> Answering;
+    fn handle(&self, pod_request: PodRequest<'_>, request: Request) -> ResponseFuture;
 }
 
 #[cfg(test)]
@@ -153,6 +152,6 @@ mod tests {
             )),
             expected
         );
-        assert!(pod_request.is_none_or(|pod_request| pod_request.whose == ParentKind::Service));
+        assert!(pod_request.is_none_or(|pod_request| pod_request.parent_kind == ParentKind::Service));
     }
 }

@@ -27,7 +27,7 @@ use crate::registry::selectors::Selection;
 use crate::registry::strategy::Subresource;
 use crate::registry::upstream_ports::{self, Merge};
 use crate::registry::verbs::{
-    self, Answer, Api, Computed, Done, ListAt, Page, PageRequest, Rules, WriteOutcome,
+    self, Api, Computed, ListAt, Page, PageRequest, ResponseBody, Rules, SuccessCode, WriteOutcome,
 };
 
 use crate::schema::{self, KindSchema};
@@ -45,13 +45,13 @@ use super::{path, unserved, warning, watch};
 
 /// The state that all requests to a server share.
 #[derive(Clone)]
-pub struct ServerState {
+pub(crate) struct ServerState {
     /// The registry and the store.
-    pub api: Arc<Api>,
+    pub(crate) api: Arc<Api>,
     /// Cancelled when the server shuts down, to close the watches.
-    pub closing: CancellationToken,
+    pub(crate) closing: CancellationToken,
     /// The bearer token.
-    pub token: Token,
+    pub(crate) token: Token,
 }
 
 /// Returns the value of a header if it is present and valid text.
@@ -61,20 +61,20 @@ pub(crate) fn header(headers: &HeaderMap, name: http::header::HeaderName) -> Opt
 
 /// The attributes of a request, for metrics.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct RequestInfo {
+pub(crate) struct RequestInfo {
     /// The verb in upstream's terms (`LIST`, `WATCH`, `APPLY`, ...).
-    pub verb: &'static str,
+    pub(crate) verb: &'static str,
     /// The resource's index in the registry.
-    pub resource: Option<crate::store::ResourceId>,
+    pub(crate) resource: Option<crate::store::ResourceId>,
     /// The name of the subresource. It is empty if the request addresses no subresource.
-    pub subresource: &'static str,
+    pub(crate) subresource: &'static str,
 }
 
 /// Handles a request under `/api/v1` or `/apis/{group}/{version}`, and writes its attributes to `request_info` for the metrics.
 ///
 /// # Errors
 /// Every error is a Status to send to the client.
-pub fn serve(
+pub(crate) fn serve(
     shared: &ServerState,
     parts: &Parts,
     body: Result<Bytes, ApiError>,
@@ -187,12 +187,12 @@ impl Request<'_> {
         })
     }
 
-    fn object_response(&self, answer: &Answer, code: StatusCode) -> Result<Response<Body>, ApiError> {
-        if self.rendering.shape == Shape::MetadataList && !matches!(answer, Answer::Status(_)) {
+    fn object_response(&self, response: &ResponseBody, code: StatusCode) -> Result<Response<Body>, ApiError> {
+        if self.rendering.shape == Shape::MetadataList && !matches!(response, ResponseBody::Status(_)) {
             let what = "PartialObjectMetadataList, but the requested object is not a list";
             return Err(status::other_shape(what, self.info.group, self.info.kind).into());
         }
-        Ok(respond::single(self.info, answer, code, self.render_options()?))
+        Ok(respond::single(self.info, response, code, self.render_options()?))
     }
 
     fn list_response(&self, page: Page) -> Result<Response<Body>, ApiError> {
@@ -205,12 +205,12 @@ impl Request<'_> {
     }
 
     fn respond(&self, outcome: &WriteOutcome) -> Result<Response<Body>, ApiError> {
-        let code = match outcome.done {
-            Done::Now => StatusCode::OK,
-            Done::Created => StatusCode::CREATED,
-            Done::Accepted => StatusCode::ACCEPTED,
+        let code = match outcome.code {
+            SuccessCode::Ok => StatusCode::OK,
+            SuccessCode::Created => StatusCode::CREATED,
+            SuccessCode::Accepted => StatusCode::ACCEPTED,
         };
-        let mut response = self.object_response(&outcome.answer, code)?;
+        let mut response = self.object_response(&outcome.response, code)?;
         warning::append(response.headers_mut(), &outcome.warnings);
         Ok(response)
     }
@@ -224,8 +224,8 @@ impl Request<'_> {
                 return Err(status::too_large_resource_version(wanted, current).into());
             }
         }
-        let answer = self.api().get(&self.target)?;
-        self.object_response(&answer, StatusCode::OK)
+        let response = self.api().get(&self.target)?;
+        self.object_response(&response, StatusCode::OK)
     }
 
     fn selection(&self, options: &ListOptions) -> Result<Selection, ApiError> {
@@ -286,7 +286,7 @@ impl Request<'_> {
         if meta(&object, "namespace").is_empty() {
             verbs::match_namespace(&mut object, &self.target.namespace)?;
         }
-        let field_errors = self.info.strategy.view_faults(&object, live);
+        let field_errors = self.info.strategy.view_errors(&object, live);
         if field_errors.is_empty() {
             Ok(object)
         } else {
@@ -344,8 +344,12 @@ impl Request<'_> {
         let token_holder = Arc::new(Caller::admin());
         let caller = self.parts.extensions.get::<Arc<Caller>>().unwrap_or(&token_holder);
         let review_context = ReviewContext { caller, token: &self.shared.token, now: self.now };
-        let answer = reviews::evaluate(review, submitted, &review_context)?;
-        Ok(WriteOutcome { answer: Answer::Value(answer), done: Done::Created, warnings: Vec::new() })
+        let response = reviews::evaluate(review, submitted, &review_context)?;
+        Ok(WriteOutcome {
+            response: ResponseBody::Value(response),
+            code: SuccessCode::Created,
+            warnings: Vec::new(),
+        })
     }
 
     fn update(&self, bytes: &Bytes) -> Result<Response<Body>, ApiError> {
@@ -369,11 +373,12 @@ impl Request<'_> {
         };
         // `change_apart` computes the update outside the transaction, and retries after a concurrent write.
         let mut port_warning = None;
-        let result = verbs::change_apart(self.api(), &self.target, options, self.now, rules, |live| {
-            let object = self.convert_to_stored(live, value.clone())?;
-            port_warning = self.port_warning(live, &object, "update", |_| Merge::Same);
-            Ok(Computed { object, warnings: Vec::new(), tracked: false })
-        });
+        let result =
+            verbs::change_optimistically(self.api(), &self.target, options, self.now, rules, |live| {
+                let object = self.convert_to_stored(live, value.clone())?;
+                port_warning = self.port_warning(live, &object, "update", |_| Merge::Same);
+                Ok(Computed { object, warnings: Vec::new(), tracked: false })
+            });
         upstream_ports::add(result, port_warning)
     }
 
@@ -429,36 +434,37 @@ impl Request<'_> {
             _ => Merge::Same,
         };
         let mut port_warning = None;
-        let result = verbs::change_apart(self.api(), &self.target, &options, self.now, rules, |stored| {
-            let served_object = self.form.and_then(|form| stored.map(form.show));
-            let converted = || {
-                self.storage_version
-                    .and(stored)
-                    .map(|stored| respond::in_version(stored.clone(), Some(schema.api_version)))
-            };
-            let served_object = served_object.or_else(converted);
-            let live = served_object.as_ref().or(stored);
-            let (mut object, warnings) = match (patch_kind, live) {
-                (PatchKind::Change(form), Some(live)) => {
-                    let patched = patch(schema, live, form, &bytes, options.field_validation)?;
-                    (patched.value, patched.warnings)
+        let result =
+            verbs::change_optimistically(self.api(), &self.target, &options, self.now, rules, |stored| {
+                let served_object = self.form.and_then(|form| stored.map(form.show));
+                let converted = || {
+                    self.storage_version
+                        .and(stored)
+                        .map(|stored| respond::in_version(stored.clone(), Some(schema.api_version)))
+                };
+                let served_object = served_object.or_else(converted);
+                let live = served_object.as_ref().or(stored);
+                let (mut object, warnings) = match (patch_kind, live) {
+                    (PatchKind::Change(form), Some(live)) => {
+                        let patched = patch(schema, live, form, &bytes, options.field_validation)?;
+                        (patched.value, patched.warnings)
+                    }
+                    (PatchKind::Change(_), None) => {
+                        return Err(ApiError::not_found(self.info, &self.target.name));
+                    }
+                    (PatchKind::Apply, live) => {
+                        let applied = apply(schema, live, &bytes, &context)?;
+                        (applied.value, applied.warnings)
+                    }
+                };
+                if self.form.is_none() {
+                    self.info.strategy.default(&mut object);
                 }
-                (PatchKind::Change(_), None) => {
-                    return Err(ApiError::not_found(self.info, &self.target.name));
-                }
-                (PatchKind::Apply, live) => {
-                    let applied = apply(schema, live, &bytes, &context)?;
-                    (applied.value, applied.warnings)
-                }
-            };
-            if self.form.is_none() {
-                self.info.strategy.default(&mut object);
-            }
-            let object = self.convert_to_stored(stored, object)?;
-            port_warning =
-                self.port_warning(stored, &object, "patch", |stored| upstream_merge(stored, &object));
-            Ok(Computed { object, warnings, tracked: is_apply && self.form.is_none() })
-        });
+                let object = self.convert_to_stored(stored, object)?;
+                port_warning =
+                    self.port_warning(stored, &object, "patch", |stored| upstream_merge(stored, &object));
+                Ok(Computed { object, warnings, tracked: is_apply && self.form.is_none() })
+            });
         self.respond(&upstream_ports::add(result, port_warning)?)
     }
 

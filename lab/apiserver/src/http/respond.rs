@@ -15,7 +15,7 @@ use crate::registry::object;
 use crate::registry::resource_info::ResourceInfo;
 use crate::registry::strategy::Strategy;
 use crate::registry::table::Table;
-use crate::registry::verbs::{Answer, Page};
+use crate::registry::verbs::{Page, ResponseBody};
 use crate::store::Stored;
 
 use super::encode::{ListMeta, ListWriter, partial, put_item, put_value, stored_text, value_text};
@@ -105,19 +105,19 @@ pub(crate) fn document(value: &Value, rendering: Rendering) -> Response<Body> {
 /// Returns the response to a request for one object.
 pub(crate) fn single(
     info: &ResourceInfo,
-    answer: &Answer,
+    response: &ResponseBody,
     code: StatusCode,
     render_options: RenderOptions,
 ) -> Response<Body> {
     let Rendering { format, pretty, shape, .. } = render_options.rendering;
     let render = |object: Value| value_text(&render_options.single(info, object, true), format, pretty);
-    let body = match answer {
-        Answer::Status(status) => value_text(&status_value(status), format, pretty),
-        Answer::Stored(stored) if shape == Shape::Object && render_options.is_verbatim() => {
+    let body = match response {
+        ResponseBody::Status(status) => value_text(&status_value(status), format, pretty),
+        ResponseBody::Stored(stored) if shape == Shape::Object && render_options.is_verbatim() => {
             stored_text(&stored.body, format, pretty)
         }
-        Answer::Stored(stored) => render(object::parse(&stored.body)),
-        Answer::Value(value) => render(value.clone()),
+        ResponseBody::Stored(stored) => render(object::parse(&stored.body)),
+        ResponseBody::Value(value) => render(value.clone()),
     };
     text(code, format.content_type(), body)
 }

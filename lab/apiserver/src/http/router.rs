@@ -20,7 +20,7 @@ use super::auth::{Identity, Token, authenticate};
 use super::authorize::{Action, authorize};
 use super::caller::Caller;
 use super::documents::{self, Discovery, Health};
-use super::heavy::{Heavy, MAX_LIGHT_BYTES};
+use super::heavy::{HeavyRequests, MAX_LIGHT_BYTES};
 use super::metrics::RequestMetrics;
 use super::negotiate::Rendering;
 use super::params::Query;
@@ -29,45 +29,45 @@ use super::resources::{self, RequestInfo, ServerState};
 use super::{body, errors, respond, warning, weight};
 
 /// The state of one server.
-pub struct App {
+pub(crate) struct App {
     /// The registry, the store, the token and the shutdown signal.
-    pub shared: ServerState,
+    pub(crate) shared: ServerState,
     /// Whether the server is ready, for the health endpoints.
-    pub health: Health,
+    pub(crate) health: Health,
     /// The discovery documents.
-    pub discovery: Discovery,
+    pub(crate) discovery: Discovery,
     /// The counts and durations of requests.
-    pub metrics: RequestMetrics,
+    pub(crate) metrics: RequestMetrics,
     /// Runs expensive requests.
-    pub heavy: Heavy,
+    pub(crate) heavy: HeavyRequests,
     /// Serves subresources such as `pods/log` and `pods/exec`. It is set only if the lab runs its pods instead of only simulating them.
-    pub pods: OnceLock<Arc<dyn PodServer>>,
+    pub(crate) pods: OnceLock<Arc<dyn PodServer>>,
     /// An additional router that is served alongside the API.
-    pub beside: OnceLock<Beside>,
+    pub(crate) extra_router: OnceLock<ExtraRouter>,
 }
 
 /// A router that serves a path and everything under it alongside the API. It does its own authentication and authorization.
 #[derive(Debug)]
-pub struct Beside {
+pub(crate) struct ExtraRouter {
     /// The path, without a slash at the end.
-    pub root: &'static str,
+    pub(crate) root: &'static str,
     /// The router that handles these paths.
-    pub router: Router,
+    pub(crate) router: Router,
 }
 
-impl Beside {
+impl ExtraRouter {
     fn serves(&self, path: &str) -> bool {
         path.strip_prefix(self.root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 
 /// Returns the server as a tower service that requires the token, for network connections.
-pub fn router(app: Arc<App>) -> Router {
+pub(crate) fn router(app: Arc<App>) -> Router {
     trusting(Arc::clone(&app)).layer(axum::middleware::from_fn_with_state(app, auth_middleware))
 }
 
 /// Returns the server without the token check, for clients in this process.
-pub fn trusting(app: Arc<App>) -> Router {
+pub(crate) fn trusting(app: Arc<App>) -> Router {
     Router::new()
         .route("/", get(root))
         .route("/version", get(version))
@@ -99,8 +99,10 @@ async fn auth_middleware(
     mut request: Request,
     next: axum::middleware::Next,
 ) -> Response {
-    if let Some(beside) = app.beside.get().filter(|beside| beside.serves(request.uri().path())) {
-        return beside.router.clone().oneshot(request).await.into_response();
+    if let Some(extra_router) =
+        app.extra_router.get().filter(|extra_router| extra_router.serves(request.uri().path()))
+    {
+        return extra_router.router.clone().oneshot(request).await.into_response();
     }
     let traced_request = tracing::enabled!(tracing::Level::TRACE)
         .then(|| (request.method().clone(), request.uri().clone(), std::time::Instant::now()));
@@ -162,7 +164,7 @@ async fn health(State(app): AppState, request: Request) -> Response {
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let store = &app.shared.api.store;
     let details = documents::HealthDetails {
-        store_error: store.trouble(),
+        store_error: store.failure(),
         range_mismatch: store.read(|view| view.index().services.difference().map(str::to_owned)),
     };
     documents::health(&app.health, &details, request.uri().path(), &query)
@@ -180,7 +182,7 @@ async fn open_api(request: Request) -> Response {
     if parts.method != Method::GET {
         return to_response(&parts, Err(status::method_not_allowed().into()));
     }
-    documents::open_api(&parts).unwrap_or_else(documents::no_such_page)
+    documents::open_api(&parts).unwrap_or_else(documents::not_found_page)
 }
 
 async fn core(State(app): AppState, request: Request) -> Response {
@@ -218,7 +220,7 @@ async fn resource(State(app): AppState, request: Request) -> Response {
         return to_response(&parts, found);
     }
     if !documents::is_api_group_path(&app.shared.api.registry, parts.uri.path()) {
-        return documents::no_such_page();
+        return documents::not_found_page();
     }
     // Read the body before rejecting anything, because a connection with an unread body cannot be reused.
     let body = if parts.method == Method::GET { Ok(Bytes::new()) } else { body::read(body).await };
@@ -241,7 +243,7 @@ async fn forward_to_pod(
     request: Request,
 ) -> Response {
     let api = &app.shared.api;
-    let resource = match pod_request.whose {
+    let resource = match pod_request.parent_kind {
         ParentKind::Pod => "pods",
         ParentKind::Service => "services",
     };
@@ -249,7 +251,7 @@ async fn forward_to_pod(
         api.store.read(|view| view.get(id, pod_request.namespace, pod_request.name).is_some())
     });
     if exists {
-        return server.answer(pod_request, request).await;
+        return server.handle(pod_request, request).await;
     }
     errors::respond(&status::not_found("", resource, pod_request.name).into(), Rendering::default())
 }

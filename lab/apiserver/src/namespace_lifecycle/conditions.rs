@@ -11,11 +11,11 @@ use crate::registry::object::{meta_list, time_text};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     /// The number of remaining objects of each resource. Resources have names such as `pods.` or `deployments.apps`.
-    pub remaining: Vec<(String, usize)>,
+    pub(crate) remaining: Vec<(String, usize)>,
     /// For each finalizer, the number of objects that have it.
-    pub finalizers: BTreeMap<String, usize>,
+    pub(crate) finalizers: BTreeMap<String, usize>,
     /// The errors of failed deletions.
-    pub failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 /// One condition.

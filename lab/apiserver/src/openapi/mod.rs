@@ -19,18 +19,18 @@ mod operations;
 
 /// A document, and the hash that identifies its version.
 #[derive(Clone, Debug)]
-pub struct Document {
+pub(crate) struct Document {
     /// The JSON text.
-    pub body: Bytes,
+    pub(crate) body: Bytes,
     /// Hash of the text, for the `ETag` header and the `?hash=` of the index.
-    pub hash: String,
+    pub(crate) hash: String,
     /// The document's media type.
-    pub media: &'static str,
+    pub(crate) media: &'static str,
 }
 
 /// The `Accept` value of a client that requests [`v2_protobuf`]. The value is not a valid media type, so the response uses a
 /// different `Content-Type`.
-pub const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
+pub(crate) const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
 impl Document {
     fn of(value: &Value) -> Self {
@@ -82,17 +82,17 @@ fn documents() -> &'static Documents {
 }
 
 /// The index at `/openapi/v3`.
-pub fn v3_index() -> Document {
+pub(crate) fn v3_index() -> Document {
     documents().index.clone()
 }
 
 /// The document at `/openapi/v3/{path}`, where `path` is, for example, `api/v1` or `apis/apps/v1`.
-pub fn v3(path: &str) -> Option<Document> {
+pub(crate) fn v3(path: &str) -> Option<Document> {
     documents().v3.get(path).cloned()
 }
 
 /// The document at `/openapi/v2` as JSON.
-pub fn v2() -> Document {
+pub(crate) fn v2() -> Document {
     static DOCUMENT: OnceLock<Document> = OnceLock::new();
     DOCUMENT
         .get_or_init(|| {
@@ -117,7 +117,7 @@ fn groups(entries: &[ResourceInfo]) -> BTreeMap<String, &'static str> {
 }
 
 /// The header of the `/openapi/v2` document as protobuf: its version and title, without paths and definitions.
-pub fn v2_protobuf() -> Document {
+pub(crate) fn v2_protobuf() -> Document {
     // In the message `Document`, field 1 is `swagger` and field 2 is `info`. In `Info`, field 1 is `title` and field 2 is `version`.
     let field = |number: u8, content: &[u8]| {
         let length = u8::try_from(content.len()).unwrap_or_default();

@@ -13,10 +13,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry as Metrics;
-use service_allocators::{
-    AddressError, AddressLedger, Family as IpFamily, Ledger, Plan, PortError, PortLedger, ServicePrefix,
-    plan::Source,
-};
+use service_allocators::{Allocations, FailureCause, Plan, PlanError, ServicePrefix};
 use service_api::service::{cluster_ips, ports, spec_of};
 
 /// Prometheus' default buckets, which upstream uses.
@@ -108,83 +105,8 @@ impl ExplicitValues {
     }
 }
 
-/// Wraps a source of free addresses and ports, and records which kind of value the source failed to choose.
-#[derive(Debug)]
-pub(crate) struct TrackingSource<S> {
-    source: S,
-    exhausted: Option<Exhausted>,
-}
-
-/// The kind of value that a source failed to choose.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Exhausted {
-    /// An address of this family.
-    Address(IpFamily),
-    /// A node port.
-    Port,
-}
-
-impl<S> TrackingSource<S> {
-    pub(crate) fn new(source: S) -> Self {
-        Self { source, exhausted: None }
-    }
-
-    /// If the last attempt to choose a value failed, returns which kind of value was needed.
-    pub(crate) fn exhausted(&self) -> Option<Exhausted> {
-        self.exhausted
-    }
-}
-
-#[deny(clippy::missing_trait_methods)]
-impl<S: Source> Source for TrackingSource<S> {
-    fn choose_address(&mut self, ledger: &AddressLedger, family: IpFamily) -> Result<IpAddr, AddressError> {
-        let chosen = self.source.choose_address(ledger, family);
-        self.exhausted = chosen.is_err().then_some(Exhausted::Address(family));
-        chosen
-    }
-
-    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
-        self.choose_port_for(None, ledger, except)
-    }
-
-    fn choose_port_for(
-        &mut self,
-        port: Option<&k8s_openapi::api::core::v1::ServicePort>,
-        ledger: &PortLedger,
-        except: &[u16],
-    ) -> Result<u16, PortError> {
-        let chosen = self.source.choose_port_for(port, ledger, except);
-        self.exhausted = chosen.is_err().then_some(Exhausted::Port);
-        chosen
-    }
-
-    fn suits_port(&self, port: Option<&k8s_openapi::api::core::v1::ServicePort>, node_port: u16) -> bool {
-        self.source.suits_port(port, node_port)
-    }
-
-    fn tied_node_port(&self, port: &k8s_openapi::api::core::v1::ServicePort) -> Option<u16> {
-        self.source.tied_node_port(port)
-    }
-
-    fn failure(&self) -> Option<String> {
-        self.source.failure()
-    }
-
-    fn checks_requests(&self) -> bool {
-        self.source.checks_requests()
-    }
-
-    fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
-        self.source.admit_address(address)
-    }
-
-    fn admit_port(&self, port: u16) -> Result<(), PortError> {
-        self.source.admit_port(port)
-    }
-}
-
 /// Returns the smallest range that is ready and contains the address.
-fn range_of(ledger: &Ledger, address: IpAddr) -> Option<ServicePrefix> {
+fn range_of(ledger: &Allocations, address: IpAddr) -> Option<ServicePrefix> {
     let ready = ledger.addresses.usage().filter(|range| range.ready && range.prefix.covers(address));
     ready.map(|range| range.prefix).max_by_key(|prefix| prefix.net().prefix_len())
 }
@@ -193,7 +115,7 @@ impl Attempts {
     /// Counts the allocations of a successful plan. `duration` is the time spent on planning.
     pub(crate) fn count_success(
         &self,
-        ledger: &Ledger,
+        ledger: &Allocations,
         explicit: &ExplicitValues,
         plan: &Plan,
         duration: Duration,
@@ -216,13 +138,8 @@ impl Attempts {
         }
     }
 
-    /// Counts a failed allocation. `exhausted` is the kind of value that could not be chosen. Other validation errors are not counted.
-    pub(crate) fn count_failure(
-        &self,
-        ledger: &Ledger,
-        explicit: &ExplicitValues,
-        exhausted: Option<Exhausted>,
-    ) {
+    /// Counts a failed allocation. A validation error counts only if a requested value is unavailable.
+    pub(crate) fn count_failure(&self, ledger: &Allocations, explicit: &ExplicitValues, error: &PlanError) {
         let count_address_failure = |range: &ServicePrefix, scope: Scope| {
             let labels = AddressLabels { cidr: range.to_string(), scope: scope.name() };
             self.address_failures.get_or_create(&labels).inc();
@@ -230,14 +147,14 @@ impl Attempts {
         let count_port_failure = |scope: Scope| {
             self.port_failures.get_or_create(&PortLabels { scope: scope.name() }).inc();
         };
-        match exhausted {
-            Some(Exhausted::Address(family)) => {
+        match error {
+            &PlanError::Internal { cause: FailureCause::Address(family, _), .. } => {
                 let ready = ledger.addresses.usage().filter(|range| range.ready);
                 let same_family = ready.filter(|range| range.prefix.family() == family);
                 same_family.for_each(|range| count_address_failure(&range.prefix, Scope::Dynamic));
             }
-            Some(Exhausted::Port) => count_port_failure(Scope::Dynamic),
-            None => {
+            PlanError::Internal { cause: FailureCause::Port(_), .. } => count_port_failure(Scope::Dynamic),
+            PlanError::Invalid(_) => {
                 let taken =
                     explicit.addresses.iter().find(|address| ledger.addresses.check(**address).is_err());
                 if let Some(taken) = taken {
@@ -281,7 +198,7 @@ impl Attempts {
     }
 }
 
-fn is_free(ledger: &Ledger, port: i32) -> bool {
+fn is_free(ledger: &Allocations, port: i32) -> bool {
     let in_range = ledger.ports.check_range(port).is_ok();
     in_range && u16::try_from(port).is_ok_and(|port| ledger.ports.holders(port).is_empty())
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::kinds::crd::CustomResource;
 use super::kinds::generic::Generic;
-use super::resource_info::{ResourceInfo, Scope, Sub, Verb};
+use super::resource_info::{ResourceInfo, Scope, SubresourceInfo, Verb};
 use super::table::table_of;
 use super::{View, object};
 use crate::schema::{self, KindSchema};
@@ -226,7 +226,7 @@ impl Spec {
             categories: self.names.categories.iter().map(leak).collect::<Vec<_>>().leak(),
             scope: if generic.namespaced { Scope::Namespaced } else { Scope::Cluster },
             verbs: Verb::ALL,
-            subresources: if generic.has_status { &[Sub::STATUS] } else { &[] },
+            subresources: if generic.has_status { &[SubresourceInfo::STATUS] } else { &[] },
             fields: &[],
             table: table_of(if self.group == service_api::crds::GROUP { schema.kind } else { "" }),
             strategy: Arc::new(CustomResource { definition: definition.to_owned(), generic }),

@@ -14,9 +14,9 @@ use crate::store::{ObjectError, WriteError};
 #[error("{}", .status.message.as_deref().unwrap_or_default())]
 pub struct ApiError {
     /// The Status that is sent to the client.
-    pub status: Box<Status>,
+    pub(crate) status: Box<Status>,
     /// The texts of the `Warning` headers that were collected before the request was rejected.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl From<Status> for ApiError {
@@ -52,13 +52,8 @@ impl ApiError {
         self.status.code.and_then(|code| u16::try_from(code).ok()).unwrap_or(500)
     }
 
-    /// The machine-readable reason; empty if there is none.
-    pub fn reason(&self) -> &str {
-        self.status.reason.as_deref().unwrap_or_default()
-    }
-
     /// Returns a 422 for invalid request options.
-    pub fn invalid_options(kind: &str, errors: impl Into<FieldErrors>) -> Self {
+    pub(crate) fn invalid_options(kind: &str, errors: impl Into<FieldErrors>) -> Self {
         status::invalid("meta.k8s.io", kind, "", errors).into()
     }
 
@@ -68,7 +63,7 @@ impl ApiError {
     }
 
     /// Returns a 500 for an internal error, in upstream's format.
-    pub fn internal(message: &str) -> Self {
+    pub(crate) fn internal(message: &str) -> Self {
         status::internal_error(message).into()
     }
 }

@@ -34,14 +34,14 @@ const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 /// All indexes that the lab derives from its objects.
 pub struct LabIndex {
     /// The allocated addresses and ports, and their holders.
-    pub services: ServiceIndex,
+    pub(crate) services: ServiceIndex,
     /// The owner references, for garbage collection.
-    pub owners: OwnerIndex,
+    pub(crate) owners: OwnerIndex,
 }
 
 impl LabIndex {
     /// Creates an empty index.
-    pub fn new(registry: &Registry, families: ClusterFamilies, ports: PortLedger) -> Self {
+    pub(crate) fn new(registry: &Registry, families: ClusterFamilies, ports: PortLedger) -> Self {
         Self { services: ServiceIndex::new(registry, families, ports), owners: OwnerIndex::default() }
     }
 }
@@ -55,9 +55,9 @@ impl Index for LabIndex {
 
 /// The allocators' ledger, maintained as an index of the stored Services, IPAddresses, NodePorts, ServiceCIDRs, NodePortRanges and
 /// ServicePools.
-pub struct ServiceIndex {
+pub(crate) struct ServiceIndex {
     /// The allocated values, and the values that pools hold back from allocation.
-    pub live: AllocationTracker,
+    pub(crate) live: AllocationTracker,
     /// If the default ServiceCIDR differs from the server's flag, the message that describes the difference.
     difference: Option<String>,
     /// If the default NodePortRange differs from the server's flag, the message that describes the difference.
@@ -69,7 +69,7 @@ pub struct ServiceIndex {
     port_ranges: Option<ResourceId>,
     pools: Option<ResourceId>,
     /// The component that allocates the values of Services.
-    pub allocation: Allocation,
+    pub(crate) allocation: Allocation,
     /// The counters of successful and failed allocations.
     pub(crate) attempts: Attempts,
 }
@@ -86,7 +86,7 @@ pub enum Allocation {
 
 impl ServiceIndex {
     /// Creates an index without allocations. `ports` defines the node port range and whether Services may share a port.
-    pub fn new(registry: &Registry, families: ClusterFamilies, ports: PortLedger) -> Self {
+    pub(crate) fn new(registry: &Registry, families: ClusterFamilies, ports: PortLedger) -> Self {
         const NETWORKING: &str = "networking.k8s.io";
         Self {
             live: AllocationTracker::new(families, ports),
@@ -104,17 +104,17 @@ impl ServiceIndex {
     }
 
     /// The Services that have the address.
-    pub fn services_with(&self, address: IpAddr) -> &[ServiceKey] {
+    pub(crate) fn services_with(&self, address: IpAddr) -> &[ServiceKey] {
         self.live.services_with(address)
     }
 
     /// If the default ServiceCIDR differs from the server's flag, returns the message that describes the difference.
-    pub fn difference(&self) -> Option<&str> {
+    pub(crate) fn difference(&self) -> Option<&str> {
         self.difference.as_deref()
     }
 
     /// Returns the usage of each address range and of the node ports, for the gauges of `/metrics`. It does not scan any objects.
-    pub fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         Usage {
             ranges: self.live.ledger.addresses.usage().collect(),
             allocated_ports: self.live.ledger.ports.allocated(),
@@ -239,15 +239,18 @@ impl ServiceIndex {
     }
 
     fn apply_service_pool(&mut self, change: &ObjectChange<'_>) {
-        let problems = match (read::<crds::ServicePool>(change), change.old) {
-            (Some(pool), _) => self.live.set_pool(&pool),
+        let pool = read::<crds::ServicePool>(change);
+        let problems = match (&pool, change.old) {
+            (Some(pool), _) => self.live.set_pool(pool),
             (None, Some(old)) if change.new.is_none() => self.live.remove_pool(&old.name),
             (None, _) => &[],
         };
         for problem in problems {
             tracing::warn!(servicepool = problem.pool, "{}", problem.text);
         }
-        self.live.pools.restore_ports(change.new.map(crds::cooling::ports_of).unwrap_or_default());
+        if let Some(status) = pool.and_then(|pool| pool.status) {
+            self.live.pools.restore_ports(status.cooling_ports);
+        }
     }
 }
 
@@ -319,13 +322,13 @@ impl AddressFields {
 
 /// The usage of the address ranges and the node ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Usage {
+pub(crate) struct Usage {
     /// Every range of every ServiceCIDR.
-    pub ranges: Vec<RangeUsage>,
+    pub(crate) ranges: Vec<RangeUsage>,
     /// Node ports in use.
-    pub allocated_ports: u64,
+    pub(crate) allocated_ports: u64,
     /// Node ports that are free.
-    pub available_ports: u64,
+    pub(crate) available_ports: u64,
 }
 
 /// A quick check of stored JSON: a Service can have a node port only if its text contains `nodePort` or `healthCheckNodePort`.

@@ -10,13 +10,13 @@ pub mod error;
 pub mod kinds;
 pub mod ledger_index;
 pub mod object;
-pub mod options;
-pub mod owner_index;
-pub mod resource_info;
-pub mod selectors;
-pub mod strategy;
+pub(crate) mod options;
+pub(crate) mod owner_index;
+pub(crate) mod resource_info;
+pub(crate) mod selectors;
+pub(crate) mod strategy;
 pub mod table;
-pub mod target;
+pub(crate) mod target;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod upstream_ports;
@@ -32,13 +32,13 @@ use parking_lot::RwLock;
 use resource_info::ResourceInfo;
 
 pub use ledger_index::{Allocation, LabIndex};
-pub use target::Target;
+pub(crate) use target::Target;
 
 /// A write transaction of the lab's store: `get`, `put`, `delete`, `index`.
 pub type Tx<'a> = crate::store::Tx<'a, LabIndex>;
 
 /// A read-only view of the lab's store.
-pub type View<'a> = crate::store::View<'a, LabIndex>;
+pub(crate) type View<'a> = crate::store::View<'a, LabIndex>;
 
 /// The lab's store.
 pub type Store = crate::store::Store<LabIndex>;
@@ -71,7 +71,7 @@ impl Registry {
     }
 
     /// Registers a warning that is returned whenever a client gives a Service the type LoadBalancer. Only the first call has an effect.
-    pub fn warn_of_load_balancers(&self, warning: &'static str) {
+    pub fn warn_about_load_balancers(&self, warning: &'static str) {
         self.load_balancer_warning.get_or_init(|| warning);
     }
 
@@ -84,7 +84,7 @@ impl Registry {
     }
 
     /// Creates a registry of these kinds. A kind without a schema cannot be decoded, so it is omitted.
-    pub fn new(entries: Vec<ResourceInfo>) -> Self {
+    pub(crate) fn new(entries: Vec<ResourceInfo>) -> Self {
         let mut out = Self {
             entries: Vec::new(),
             derived: Vec::new(),
@@ -139,12 +139,12 @@ impl Registry {
     }
 
     /// The built-in kinds, in table order.
-    pub fn entries(&self) -> &[ResourceInfo] {
+    pub(crate) fn entries(&self) -> &[ResourceInfo] {
         &self.entries
     }
 
     /// Returns all kinds with their IDs.
-    pub fn ids(&self) -> impl Iterator<Item = (ResourceId, &ResourceInfo)> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = (ResourceId, &ResourceInfo)> {
         (0..)
             .map(ResourceId)
             .zip(&self.entries)
@@ -152,22 +152,22 @@ impl Registry {
     }
 
     /// Returns the kind with this ID, which must come from this registry.
-    pub fn info(&self, id: ResourceId) -> &ResourceInfo {
+    pub(crate) fn info(&self, id: ResourceId) -> &ResourceInfo {
         self.custom.storage(id).map_or_else(|| &self.entries[usize::from(id.0)], |served| &served.info)
     }
 
     /// Returns the schema of the kind with this ID.
-    pub fn schema(&self, id: ResourceId) -> &'static KindSchema {
+    pub(crate) fn schema(&self, id: ResourceId) -> &'static KindSchema {
         self.custom.storage(id).map_or_else(|| self.derived[usize::from(id.0)].schema, |served| served.schema)
     }
 
     /// Returns the resource that stores the objects of `id`. The result differs from `id` if `id` is a view of another resource.
-    pub fn stored(&self, id: ResourceId) -> ResourceId {
+    pub(crate) fn stored(&self, id: ResourceId) -> ResourceId {
         self.derived.get(usize::from(id.0)).map_or(id, |derived| derived.stored)
     }
 
     /// Returns the prefix of each stored body of the kind: `kind` and `apiVersion`, including the comma after them.
-    pub fn prefix(&self, id: ResourceId) -> &str {
+    pub(crate) fn prefix(&self, id: ResourceId) -> &str {
         self.derived.get(usize::from(id.0)).map_or("", |derived| &derived.prefix)
     }
 
@@ -177,13 +177,13 @@ impl Registry {
     }
 
     /// Returns the ID of `kind`. Only the group in `api_version` is compared, not the version.
-    pub fn id_of_kind(&self, api_version: &str, kind: &str) -> Option<ResourceId> {
+    pub(crate) fn id_of_kind(&self, api_version: &str, kind: &str) -> Option<ResourceId> {
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
         self.ids().find(|(_, info)| info.group == group && info.kind == kind).map(|(id, _)| id)
     }
 
     /// Returns the names of the resources on disk, indexed by ID.
-    pub fn storage_names(&self) -> Vec<String> {
+    pub(crate) fn storage_names(&self) -> Vec<String> {
         let reserved = (0..custom::TABLES).map(|table| format!("custom-{table}"));
         self.entries.iter().map(ResourceInfo::qualified_resource).chain(reserved).collect()
     }

@@ -12,7 +12,7 @@ pub fn meta<'a>(object: &'a Value, field: &str) -> &'a str {
 }
 
 /// Returns an integer field of the metadata.
-pub fn meta_number(object: &Value, field: &str) -> Option<i64> {
+pub(crate) fn meta_number(object: &Value, field: &str) -> Option<i64> {
     object.get("metadata")?.get(field)?.as_i64()
 }
 
@@ -23,7 +23,7 @@ pub fn meta_list<'a>(object: &'a Value, field: &str) -> Vec<&'a str> {
 }
 
 /// Returns the metadata for writing, and creates it if it is missing.
-pub fn meta_mut(object: &mut Value) -> &mut Map<String, Value> {
+pub(crate) fn meta_mut(object: &mut Value) -> &mut Map<String, Value> {
     if !object.is_object() {
         *object = json!({});
     }
@@ -39,7 +39,7 @@ pub fn meta_mut(object: &mut Value) -> &mut Map<String, Value> {
 }
 
 /// Sets a field of the metadata, or removes it if `value` is `None`.
-pub fn set_meta(object: &mut Value, field: &str, value: Option<Value>) {
+pub(crate) fn set_meta(object: &mut Value, field: &str, value: Option<Value>) {
     let metadata = meta_mut(object);
     match value {
         Some(value) => metadata.insert(field.to_owned(), value),
@@ -48,12 +48,12 @@ pub fn set_meta(object: &mut Value, field: &str, value: Option<Value>) {
 }
 
 /// Copies a field of the metadata from another object, or removes it if that object does not have it.
-pub fn carry_meta(to: &mut Value, from: &Value, field: &str) {
+pub(crate) fn carry_meta(to: &mut Value, from: &Value, field: &str) {
     set_meta(to, field, from.get("metadata").and_then(|m| m.get(field)).cloned());
 }
 
 /// Copies the fields that an update cannot change: the object's identity and its deletion state.
-pub fn carry_system_fields(new: &mut Value, old: &Value) {
+pub(crate) fn carry_system_fields(new: &mut Value, old: &Value) {
     if meta(new, "uid").is_empty() {
         carry_meta(new, old, "uid");
     }
@@ -76,7 +76,7 @@ pub fn is_deleting(object: &Value) -> bool {
 ///
 /// # Errors
 /// Go's error message if the text is not a valid version.
-pub fn parse_version(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_version(text: &str) -> Result<u64, String> {
     let numeric = text.bytes().all(|b| b.is_ascii_digit());
     let parsed = text.parse().ok().filter(|_| numeric);
     parsed.ok_or_else(|| {
@@ -89,7 +89,7 @@ pub fn parse_version(text: &str) -> Result<u64, String> {
 ///
 /// # Errors
 /// Upstream's error message if the text is not a valid version.
-pub fn queried_version(text: &str) -> Result<u64, String> {
+pub(crate) fn queried_version(text: &str) -> Result<u64, String> {
     parse_version(text).map_err(|detail| format!("resourceVersion: Invalid value: {text:?}: {detail}"))
 }
 
@@ -99,12 +99,12 @@ pub fn time_text(time: Timestamp) -> String {
 }
 
 /// Parses a time in the format of [`time_text`].
-pub fn parse_time(text: &str) -> Option<Timestamp> {
+pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }
 
 /// Five random characters for a generated name.
-pub fn name_suffix(rng: &mut impl rand::RngExt) -> String {
+pub(crate) fn name_suffix(rng: &mut impl rand::RngExt) -> String {
     (0..5).map(|_| char::from(ALPHABET[rng.random_range(0..ALPHABET.len())])).collect()
 }
 

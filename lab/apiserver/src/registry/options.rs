@@ -4,20 +4,20 @@ use crate::decode::FieldValidation;
 
 /// Options of a create, update or patch.
 #[derive(Clone, Debug, Default)]
-pub struct WriteOptions {
+pub(crate) struct WriteOptions {
     /// The field manager for `metadata.managedFields`, from the query or the User-Agent.
-    pub manager: String,
+    pub(crate) manager: String,
     /// How unknown and duplicate fields are handled.
-    pub field_validation: FieldValidation,
+    pub(crate) field_validation: FieldValidation,
     /// Whether to compute the response without storing anything.
-    pub dry_run: bool,
+    pub(crate) dry_run: bool,
     /// Whether a server-side apply takes over conflicting fields from other managers.
-    pub force: bool,
+    pub(crate) force: bool,
 }
 
 /// The propagation policy, which decides what happens to the dependents of a deleted object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Propagation {
+pub(crate) enum Propagation {
     /// The dependents are deleted after their owner.
     Background,
     /// The dependents are deleted before their owner.
@@ -28,7 +28,7 @@ pub enum Propagation {
 
 impl Propagation {
     /// Returns the policy with this name.
-    pub fn parse(name: &str) -> Option<Self> {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "Background" => Self::Background,
             "Foreground" => Self::Foreground,
@@ -40,24 +40,24 @@ impl Propagation {
 
 /// The conditions that an object must meet to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Preconditions {
+pub(crate) struct Preconditions {
     /// The required UID.
-    pub uid: Option<String>,
+    pub(crate) uid: Option<String>,
     /// The required resource version.
-    pub resource_version: Option<String>,
+    pub(crate) resource_version: Option<String>,
 }
 
 /// Options of a delete.
 #[derive(Clone, Debug, Default)]
-pub struct DeleteOptions {
+pub(crate) struct DeleteOptions {
     /// The grace period, in seconds.
-    pub grace_seconds: Option<i64>,
+    pub(crate) grace_seconds: Option<i64>,
     /// The conditions that the object must meet.
-    pub preconditions: Preconditions,
+    pub(crate) preconditions: Preconditions,
     /// The propagation policy. `None` selects the default, which is background deletion.
-    pub propagation: Option<Propagation>,
+    pub(crate) propagation: Option<Propagation>,
     /// Whether to respond with 202 (Accepted) if the object still exists after the request. `orphanDependents=false` sets this option.
-    pub waits: bool,
+    pub(crate) waits: bool,
     /// Whether to compute the response without storing anything.
-    pub dry_run: bool,
+    pub(crate) dry_run: bool,
 }

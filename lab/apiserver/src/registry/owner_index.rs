@@ -11,35 +11,35 @@ use crate::store::{ObjectChange, ResourceId};
 
 /// The key of an object in the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ObjectKey {
+pub(crate) struct ObjectKey {
     /// The object's resource.
-    pub resource: ResourceId,
+    pub(crate) resource: ResourceId,
     /// Empty for cluster-scoped kinds.
-    pub namespace: Arc<str>,
+    pub(crate) namespace: Arc<str>,
     /// The object's name.
-    pub name: Arc<str>,
+    pub(crate) name: Arc<str>,
 }
 
 /// Maps each owner UID to its dependents, and each dependent to its owner UIDs.
 #[derive(Debug, Default)]
-pub struct OwnerIndex {
+pub(crate) struct OwnerIndex {
     dependents: HashMap<Arc<str>, BTreeSet<ObjectKey>>,
     owners: BTreeMap<ObjectKey, Vec<Arc<str>>>,
 }
 
 impl OwnerIndex {
     /// The objects that name `uid` as an owner.
-    pub fn dependents(&self, uid: &str) -> impl Iterator<Item = &ObjectKey> {
+    pub(crate) fn dependents(&self, uid: &str) -> impl Iterator<Item = &ObjectKey> {
         self.dependents.get(uid).into_iter().flatten()
     }
 
     /// Whether the object with this UID has dependents.
-    pub fn has_dependents(&self, uid: &str) -> bool {
+    pub(crate) fn has_dependents(&self, uid: &str) -> bool {
         self.dependents.contains_key(uid)
     }
 
     /// Returns every UID that an object references as its owner, with the keys of all dependents of that owner.
-    pub fn owner_uids(&self) -> impl Iterator<Item = (&str, &BTreeSet<ObjectKey>)> {
+    pub(crate) fn owner_uids(&self) -> impl Iterator<Item = (&str, &BTreeSet<ObjectKey>)> {
         self.dependents.iter().map(|(uid, keys)| (&**uid, keys))
     }
 

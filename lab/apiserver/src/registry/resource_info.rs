@@ -12,7 +12,7 @@ use super::table::Table;
 
 /// Whether the objects of a kind are namespaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     /// Below `/namespaces/{namespace}/`.
     Namespaced,
     /// At the root of the group version.
@@ -21,7 +21,7 @@ pub enum Scope {
 
 /// The verbs of a resource, in the order in which API discovery lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
+pub(crate) enum Verb {
     /// POST.
     Create,
     /// DELETE of one object.
@@ -42,7 +42,7 @@ pub enum Verb {
 
 impl Verb {
     /// All verbs.
-    pub const ALL: &[Self] = &[
+    pub(crate) const ALL: &[Self] = &[
         Self::Create,
         Self::Delete,
         Self::DeleteCollection,
@@ -55,11 +55,11 @@ impl Verb {
 
     /// All verbs except `deletecollection`. Kubernetes does not support that verb for Namespace objects, and did not support it for
     /// Services before v1.23.
-    pub const NO_DELETE_COLLECTION: &[Self] =
+    pub(crate) const NO_DELETE_COLLECTION: &[Self] =
         &[Self::Create, Self::Delete, Self::Get, Self::List, Self::Patch, Self::Update, Self::Watch];
 
     /// The name in discovery.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Create => "create",
             Self::Delete => "delete",
@@ -76,33 +76,33 @@ impl Verb {
 /// An alternative form in which clients read and write stored objects: a subresource with its own kind (`Scale`), or a second API
 /// for the same objects (Events).
 #[derive(Clone, Copy, Debug)]
-pub struct Representation {
+pub(crate) struct Representation {
     /// The form's group, version and kind.
-    pub kind: (&'static str, &'static str, &'static str),
+    pub(crate) kind: (&'static str, &'static str, &'static str),
     /// Converts a stored object into this form.
-    pub show: fn(&Value) -> Value,
+    pub(crate) show: fn(&Value) -> Value,
     /// Converts an object in this form into the object to store. The first argument is the currently stored object, if any.
-    pub take: fn(Option<&Value>, Value) -> Value,
+    pub(crate) take: fn(Option<&Value>, Value) -> Value,
 }
 
 /// One subresource of a kind.
 #[derive(Clone, Copy, Debug)]
-pub struct Sub {
+pub(crate) struct SubresourceInfo {
     /// The path segment after the object's name.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// The part of the object that it addresses.
-    pub part: Subresource,
+    pub(crate) part: Subresource,
     /// The group, version and kind of the request body, if the body is not the object itself (`Scale`, `Binding`).
-    pub kind: Option<(&'static str, &'static str, &'static str)>,
+    pub(crate) kind: Option<(&'static str, &'static str, &'static str)>,
     /// The supported verbs.
-    pub verbs: &'static [Verb],
+    pub(crate) verbs: &'static [Verb],
     /// The form in which clients read and write the subresource, if that form is not the object itself.
-    pub form: Option<&'static Representation>,
+    pub(crate) form: Option<&'static Representation>,
 }
 
-impl Sub {
+impl SubresourceInfo {
     /// `…/status` of a kind.
-    pub const STATUS: Self = Self {
+    pub(crate) const STATUS: Self = Self {
         name: "status",
         part: Subresource::Status,
         kind: None,
@@ -113,16 +113,16 @@ impl Sub {
 
 /// A field that field selectors support for a kind, in addition to `metadata.name` and `metadata.namespace`.
 #[derive(Clone, Copy)]
-pub struct SelectableField {
+pub(crate) struct SelectableField {
     /// The field's name in the selector, such as `spec.nodeName`.
-    pub label: &'static str,
+    pub(crate) label: &'static str,
     /// Returns the field's value in an object. A missing field has Go's zero value (`""`, `"false"` or `"0"`).
-    pub value: fn(&Value) -> String,
+    pub(crate) value: fn(&Value) -> String,
 }
 
 /// A kind of review. The server evaluates a review and does not store it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Review {
+pub(crate) enum Review {
     /// `TokenReview`, which returns the user of a token.
     Token,
     /// `SelfSubjectReview`, which returns the caller's identity.
@@ -138,43 +138,43 @@ pub enum Review {
 }
 
 /// One kind.
-pub struct ResourceInfo {
+pub(crate) struct ResourceInfo {
     /// API group; empty for the core group.
-    pub group: &'static str,
+    pub(crate) group: &'static str,
     /// Version, such as `v1`.
-    pub version: &'static str,
+    pub(crate) version: &'static str,
     /// Kind of one object, such as `Service`.
-    pub kind: &'static str,
+    pub(crate) kind: &'static str,
     /// Path segment, such as `services`.
-    pub resource: &'static str,
+    pub(crate) resource: &'static str,
     /// Singular in discovery, such as `service`.
-    pub singular: &'static str,
+    pub(crate) singular: &'static str,
     /// Short names for kubectl.
-    pub short_names: &'static [&'static str],
+    pub(crate) short_names: &'static [&'static str],
     /// Categories for kubectl (`all`).
-    pub categories: &'static [&'static str],
+    pub(crate) categories: &'static [&'static str],
     /// Whether the kind is namespaced or cluster-scoped.
-    pub scope: Scope,
+    pub(crate) scope: Scope,
     /// The supported verbs.
-    pub verbs: &'static [Verb],
+    pub(crate) verbs: &'static [Verb],
     /// The kind's subresources.
-    pub subresources: &'static [Sub],
+    pub(crate) subresources: &'static [SubresourceInfo],
     /// The fields that field selectors support.
-    pub fields: &'static [SelectableField],
+    pub(crate) fields: &'static [SelectableField],
     /// The columns and rows that `kubectl get` shows for the kind.
-    pub table: &'static Table,
+    pub(crate) table: &'static Table,
     /// The kind's rules for defaulting, validation and deletion.
-    pub strategy: Arc<dyn Strategy>,
+    pub(crate) strategy: Arc<dyn Strategy>,
     /// For a view of another resource: that resource's group and plural name, and the form in which the view serves the objects.
     /// `None` for a resource that stores its own objects.
-    pub view_of: Option<(&'static str, &'static str, &'static Representation)>,
+    pub(crate) view_of: Option<(&'static str, &'static str, &'static Representation)>,
     /// If the resource is a review, which kind of review it is. `None` for a resource that stores objects.
-    pub review: Option<Review>,
+    pub(crate) review: Option<Review>,
 }
 
 impl ResourceInfo {
     /// Returns the `apiVersion`, such as `v1` or `discovery.k8s.io/v1`.
-    pub fn api_version(&self) -> String {
+    pub(crate) fn api_version(&self) -> String {
         if self.group.is_empty() {
             self.version.to_owned()
         } else {
@@ -183,17 +183,17 @@ impl ResourceInfo {
     }
 
     /// Returns the name that error messages use for the resource, such as `services` or `ipaddresses.networking.k8s.io`.
-    pub fn qualified_resource(&self) -> String {
+    pub(crate) fn qualified_resource(&self) -> String {
         qualified(self.resource, self.group)
     }
 
     /// Whether the resource is namespaced.
-    pub fn namespaced(&self) -> bool {
+    pub(crate) fn namespaced(&self) -> bool {
         self.scope == Scope::Namespaced
     }
 
     /// Returns the subresource whose path segment is `name`.
-    pub fn subresource(&self, name: &str) -> Option<&'static Sub> {
+    pub(crate) fn subresource(&self, name: &str) -> Option<&'static SubresourceInfo> {
         self.subresources.iter().find(|sub| sub.name == name)
     }
 }
@@ -205,32 +205,32 @@ fn qualified(name: &str, group: &str) -> String {
 /// Errors that name a kind.
 impl ApiError {
     /// 404: the object does not exist.
-    pub fn not_found(info: &ResourceInfo, name: &str) -> Self {
+    pub(crate) fn not_found(info: &ResourceInfo, name: &str) -> Self {
         status::not_found(info.group, info.resource, name).into()
     }
 
     /// 409: an object with this name already exists.
-    pub fn already_exists(info: &ResourceInfo, name: &str) -> Self {
+    pub(crate) fn already_exists(info: &ResourceInfo, name: &str) -> Self {
         status::already_exists(info.group, info.resource, name).into()
     }
 
     /// 409: the stored object has another UID or a newer version than the request expects.
-    pub fn conflict(info: &ResourceInfo, name: &str, detail: &str) -> Self {
+    pub(crate) fn conflict(info: &ResourceInfo, name: &str, detail: &str) -> Self {
         status::conflict(info.group, info.resource, name, detail).into()
     }
 
     /// 409: a precondition of a delete failed. As in upstream, this error names the kind instead of the resource.
-    pub fn precondition(info: &ResourceInfo, name: &str, detail: &str) -> Self {
+    pub(crate) fn precondition(info: &ResourceInfo, name: &str, detail: &str) -> Self {
         status::conflict(info.group, info.kind, name, detail).into()
     }
 
     /// 403: a rule of the server forbids the request.
-    pub fn forbidden(info: &ResourceInfo, name: &str, detail: &str) -> Self {
+    pub(crate) fn forbidden(info: &ResourceInfo, name: &str, detail: &str) -> Self {
         status::forbidden(info.group, info.resource, name, detail).into()
     }
 
     /// 422: the object is invalid.
-    pub fn invalid(info: &ResourceInfo, name: &str, errors: impl Into<FieldErrors>) -> Self {
+    pub(crate) fn invalid(info: &ResourceInfo, name: &str, errors: impl Into<FieldErrors>) -> Self {
         status::invalid(info.group, info.kind, name, errors).into()
     }
 }

@@ -16,14 +16,14 @@ use super::resource_info::ResourceInfo;
 
 /// The label selector and the field selector of a request.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub(crate) struct Selection {
     labels: labels::Selector,
     fields: fields::Selector,
 }
 
 impl Selection {
     /// Parses both selectors for a kind. Returns a 400 for a syntax error or an unsupported field.
-    pub fn parse(info: &ResourceInfo, labels: &str, fields: &str) -> Result<Self, ApiError> {
+    pub(crate) fn parse(info: &ResourceInfo, labels: &str, fields: &str) -> Result<Self, ApiError> {
         let mut out = Self::read(labels, fields)?;
         if info.group == "events.k8s.io" {
             // Selectors are matched against the stored Event, which has the field names of core/v1.
@@ -40,29 +40,29 @@ impl Selection {
     }
 
     /// Parses both selectors without checking their fields. Returns a 400 for a syntax error.
-    pub fn read(labels: &str, fields: &str) -> Result<Self, ApiError> {
+    pub(crate) fn read(labels: &str, fields: &str) -> Result<Self, ApiError> {
         let labels = labels::Selector::parse(labels).map_err(|e| ApiError::bad_request(e.to_string()))?;
         let fields = fields::Selector::parse(fields).map_err(|e| ApiError::bad_request(e.to_string()))?;
         Ok(Self { labels, fields })
     }
 
     /// Whether every object matches.
-    pub fn is_everything(&self) -> bool {
+    pub(crate) fn is_everything(&self) -> bool {
         self.labels.is_empty() && self.fields.is_empty()
     }
 
     /// How many terms each object is compared with.
-    pub fn terms(&self) -> usize {
+    pub(crate) fn terms(&self) -> usize {
         self.labels.requirements.len() + self.fields.terms.len()
     }
 
     /// Returns the object name if the field selector requires an exact name, so that a single read can replace a scan.
-    pub fn single_name(&self) -> Option<&str> {
+    pub(crate) fn single_name(&self) -> Option<&str> {
         self.fields.exact("metadata.name")
     }
 
     /// Whether the object matches. Its body is parsed only for fields other than the name and the namespace.
-    pub fn matches(&self, info: &ResourceInfo, object: &Stored) -> bool {
+    pub(crate) fn matches(&self, info: &ResourceInfo, object: &Stored) -> bool {
         let label = |key: &str| {
             let found = object.labels.iter().find(|(k, _)| k.as_ref() == key);
             found.map(|(_, value)| value.as_ref())

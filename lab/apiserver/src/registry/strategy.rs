@@ -30,7 +30,7 @@ use super::{Registry, Tx};
 
 /// Which part of an object a request addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Subresource {
+pub(crate) enum Subresource {
     /// The object itself.
     None,
     /// `…/status`.
@@ -51,27 +51,27 @@ pub enum Subresource {
 
 /// The request context for the steps that run inside a transaction.
 #[derive(Clone, Copy)]
-pub struct Context<'a> {
+pub(crate) struct Context<'a> {
     /// The registry of all kinds, in which a step can look up other resources.
-    pub registry: &'a Registry,
+    pub(crate) registry: &'a Registry,
     /// The time of the request, which is also used for creation timestamps.
-    pub now: Timestamp,
+    pub(crate) now: Timestamp,
     /// Whether the transaction will be discarded.
-    pub dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 /// The result of validating an object.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Findings {
+pub(crate) struct Findings {
     /// All validation errors, including those of the metadata, in upstream's order. An object with errors is not stored.
-    pub faults: FieldErrors,
+    pub(crate) faults: FieldErrors,
     /// The texts of `Warning` headers. An object with errors has none.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Findings {
     /// Creates the result. `warnings` is called only if there are no errors.
-    pub fn new(faults: FieldErrors, warnings: impl FnOnce() -> Vec<String>) -> Self {
+    pub(crate) fn new(faults: FieldErrors, warnings: impl FnOnce() -> Vec<String>) -> Self {
         let warnings = if faults.is_empty() { warnings() } else { Vec::new() };
         Self { faults, warnings }
     }
@@ -81,7 +81,7 @@ impl Findings {
 /// `apiVersion` and `kind`.
 ///
 /// The default implementations suit a kind without rules of its own.
-pub trait Strategy: Send + Sync {
+pub(crate) trait Strategy: Send + Sync {
     /// Applies the static defaults of the API version. They are applied to every decoded body and to every patched object.
     fn default(&self, _obj: &mut Value) {}
 
@@ -93,13 +93,13 @@ pub trait Strategy: Send + Sync {
 
     /// Runs before the transaction, and returns the errors that must be found early. For example, it rejects an object that is too large
     /// to be validated during allocation.
-    fn faults_at_sight(&self, _obj: &Value) -> FieldErrors {
+    fn early_errors(&self, _obj: &Value) -> FieldErrors {
         FieldErrors::new()
     }
 
     /// Returns the additional errors of an object that was sent in a form other than the stored form, such as an `events.k8s.io/v1`
     /// Event. `obj` is already converted to the stored form, and `live` is the currently stored object, if any.
-    fn view_faults(&self, _obj: &Value, _live: Option<&Value>) -> FieldErrors {
+    fn view_errors(&self, _obj: &Value, _live: Option<&Value>) -> FieldErrors {
         FieldErrors::new()
     }
 
@@ -218,7 +218,7 @@ pub trait Strategy: Send + Sync {
     }
 
     /// Returns an error if the object may not be deleted.
-    fn refuse_delete(&self, _obj: &Value) -> Option<ApiError> {
+    fn reject_delete(&self, _obj: &Value) -> Option<ApiError> {
         None
     }
 
@@ -255,6 +255,6 @@ pub trait Strategy: Send + Sync {
 
 /// A kind without rules of its own.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Plain;
+pub(crate) struct Plain;
 
 impl Strategy for Plain {}

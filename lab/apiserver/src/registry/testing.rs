@@ -103,7 +103,7 @@ impl Lab {
             }
             Ok(serde_json::from_slice(&tx.put(id, object.clone())?.body).unwrap())
         };
-        Ok(if dry_run { self.store.try_dry_run(work) } else { self.store.write(work) }?)
+        Ok(if dry_run { self.store.dry_run(work) } else { self.store.write(work) }?)
     }
 
     pub(crate) fn update(

@@ -35,7 +35,7 @@ const LEAK_GRACE_PERIOD: Duration = Duration::from_mins(1);
 /// - An IPAddress is created for a Service that does not have the address. The pass runs after a minute, as in upstream.
 ///
 /// If a controller allocates the addresses, that controller also repairs them, and this function returns immediately.
-pub async fn run(api: Arc<Api>, closing: CancellationToken) {
+pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
     if api.store.read(|view| view.index().services.allocation) == Allocation::Reconcile {
         return;
     }
@@ -119,7 +119,7 @@ impl Trigger {
 ///
 /// # Errors
 /// If the write to the store fails, in which case nothing is changed.
-pub fn apply(
+pub(crate) fn apply(
     store: &Store<LabIndex>,
     registry: &Registry,
     now: Timestamp,

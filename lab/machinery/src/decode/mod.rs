@@ -10,7 +10,7 @@ use serde_json::Value;
 use service_api::cut::cut_to;
 use service_api::status::MAX_MESSAGE;
 
-use crate::protobuf::{self, Unreadable};
+use crate::protobuf::{self, BodyError};
 use crate::schema::KindSchema;
 
 mod cursor;
@@ -22,7 +22,7 @@ pub(crate) mod typed;
 mod yaml;
 
 pub(crate) use foreign::is_version_of;
-pub use typed::base64_fault;
+pub use typed::base64_error;
 pub use yaml::to_json as yaml_to_json;
 pub(crate) use yaml::warning as yaml_warning;
 
@@ -146,8 +146,8 @@ fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<JsonWi
         }
         Media::Protobuf => {
             let value = protobuf::to_json(body, kind.api_version, kind.kind).map_err(|e| match e {
-                Unreadable::Envelope(fault) => unrecognized(kind, body, &fault),
-                Unreadable::Object { api_version, kind: sent, fault } => {
+                BodyError::Envelope(fault) => unrecognized(kind, body, &fault),
+                BodyError::Object { api_version, kind: sent, fault } => {
                     cannot_handle(&foreign::declared_kind(kind, &api_version, &sent), kind, &fault)
                 }
             })?;

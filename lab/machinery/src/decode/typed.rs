@@ -478,9 +478,10 @@ fn zero(ty: &Type) -> Value {
 }
 
 /// Returns Go's error message for invalid base64 in `text`.
-pub fn base64_fault(error: &base64::DecodeError, text: &str) -> String {
+pub fn base64_error(error: &base64::DecodeError, text: &str) -> String {
     let at = match error {
-        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => *at,
+        base64::DecodeError::InvalidByte(at, _)
+        | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => *at,
         // For truncated input, Go reports the start of the last group of four characters, or the end of the input if the input ends with
         // padding.
         base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding
@@ -499,6 +500,6 @@ fn canonical_base64(text: &str) -> Result<String, TypeError> {
     let clean: String = text.chars().filter(|c| !matches!(c, '\n' | '\r')).collect();
     match STANDARD.decode(&clean) {
         Ok(data) => Ok(STANDARD.encode(data)),
-        Err(error) => Err(TypeError::Custom(base64_fault(&error, &clean))),
+        Err(error) => Err(TypeError::Custom(base64_error(&error, &clean))),
     }
 }

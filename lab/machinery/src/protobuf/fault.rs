@@ -2,7 +2,7 @@
 
 /// The reason why bytes are not a valid message of the expected type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum DecodeError {
     /// The body is empty.
     #[error("empty data")]
     NoData,
@@ -59,9 +59,9 @@ pub enum Fault {
 
 /// The reason why a body cannot be decoded, and how far decoding got.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unreadable {
+pub enum BodyError {
     /// The envelope is invalid, so the kind is unknown.
-    Envelope(Fault),
+    Envelope(DecodeError),
     /// The envelope is valid, but its content is not an object of the declared kind.
     Object {
         /// The declared `apiVersion`, or the expected one if the body has none.
@@ -69,6 +69,6 @@ pub enum Unreadable {
         /// The declared `kind`, or the expected one if the body has none.
         kind: String,
         /// The decoding error.
-        fault: Fault,
+        fault: DecodeError,
     },
 }

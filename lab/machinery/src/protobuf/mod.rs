@@ -15,7 +15,7 @@ mod tests;
 
 use serde_json::{Map, Value};
 
-pub use fault::{Fault, Unreadable};
+pub use fault::{BodyError, DecodeError};
 
 use wire::{Reader, Token};
 
@@ -31,13 +31,13 @@ struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    fn read(body: &'a [u8]) -> Result<Self, Fault> {
+    fn read(body: &'a [u8]) -> Result<Self, DecodeError> {
         if body.is_empty() {
-            return Err(Fault::NoData);
+            return Err(DecodeError::NoData);
         }
-        let body = body.strip_prefix(MAGIC).ok_or(Fault::NoPrefix)?;
+        let body = body.strip_prefix(MAGIC).ok_or(DecodeError::NoPrefix)?;
         if body.is_empty() {
-            return Err(Fault::NoBody);
+            return Err(DecodeError::NoBody);
         }
         let mut out = Self::default();
         for field in Reader::new("Unknown", body) {
@@ -50,7 +50,7 @@ impl<'a> Envelope<'a> {
         Ok(out)
     }
 
-    fn read_meta(&mut self, meta: &[u8]) -> Result<(), Fault> {
+    fn read_meta(&mut self, meta: &[u8]) -> Result<(), DecodeError> {
         for field in Reader::new("TypeMeta", meta) {
             match field? {
                 (1, Token::Bytes(text)) => read::utf8(text)?.clone_into(&mut self.api_version),
@@ -67,8 +67,8 @@ impl<'a> Envelope<'a> {
 ///
 /// # Errors
 /// Fails if the body is malformed.
-pub fn to_json(body: &[u8], api_version: &str, kind: &str) -> Result<Value, Unreadable> {
-    let mut envelope = Envelope::read(body).map_err(Unreadable::Envelope)?;
+pub fn to_json(body: &[u8], api_version: &str, kind: &str) -> Result<Value, BodyError> {
+    let mut envelope = Envelope::read(body).map_err(BodyError::Envelope)?;
     if envelope.api_version.is_empty() {
         api_version.clone_into(&mut envelope.api_version);
     }
@@ -81,7 +81,7 @@ pub fn to_json(body: &[u8], api_version: &str, kind: &str) -> Result<Value, Unre
     if let Some(message) = schema::of_kind(group, &kind)
         && let Err(fault) = read::message(message, raw, 0, &mut object)
     {
-        return Err(Unreadable::Object { api_version, kind, fault });
+        return Err(BodyError::Object { api_version, kind, fault });
     }
     object.insert("apiVersion".to_owned(), Value::String(api_version));
     object.insert("kind".to_owned(), Value::String(kind));

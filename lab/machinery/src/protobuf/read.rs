@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
-use super::fault::Fault;
+use super::fault::DecodeError;
 use super::schema::{self, Field, Message, Type};
 use super::time;
 use super::wire::{Reader, Token};
@@ -13,8 +13,8 @@ use super::wire::{Reader, Token};
 const MAX_DEPTH: usize = 64;
 
 /// Validates the bytes as UTF-8.
-pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Fault> {
-    std::str::from_utf8(bytes).map_err(|_| Fault::Text)
+pub(super) fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
+    std::str::from_utf8(bytes).map_err(|_| DecodeError::Text)
 }
 
 /// Decodes a message into the fields of an object. The fields are merged into the existing fields of `out`, because protobuf allows a
@@ -24,9 +24,9 @@ pub(super) fn message(
     bytes: &[u8],
     depth: usize,
     out: &mut Map<String, Value>,
-) -> Result<(), Fault> {
+) -> Result<(), DecodeError> {
     if depth > MAX_DEPTH {
-        return Err(Fault::Depth);
+        return Err(DecodeError::Depth);
     }
     for token in Reader::new(message.name, bytes) {
         let (number, token) = token?;
@@ -42,7 +42,7 @@ fn read_field(
     token: &Token<'_>,
     depth: usize,
     out: &mut Map<String, Value>,
-) -> Result<(), Fault> {
+) -> Result<(), DecodeError> {
     if field.inline {
         if let (Type::Message(name), Token::Bytes(bytes)) = (field.ty, token)
             && let Some(inner) = schema::named(name)
@@ -68,7 +68,7 @@ fn read_field(
     Ok(())
 }
 
-fn wrong_wire_type(field: &Field, token: &Token<'_>) -> Fault {
+fn wrong_wire_type(field: &Field, token: &Token<'_>) -> DecodeError {
     // Go embeds the metadata as `ObjectMeta`, and capitalizes exported names.
     let mut letters = field.name.chars();
     let field_name = match letters.next() {
@@ -76,11 +76,11 @@ fn wrong_wire_type(field: &Field, token: &Token<'_>) -> Fault {
         Some(first) => first.to_uppercase().chain(letters).collect(),
         None => String::new(),
     };
-    Fault::Type { shape: token.wire_type(), field: field_name }
+    DecodeError::Type { shape: token.wire_type(), field: field_name }
 }
 
 /// Decodes one item of a repeated field, or all items if they are packed numbers.
-fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) -> Result<(), Fault> {
+fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) -> Result<(), DecodeError> {
     match (field.ty, token) {
         (Type::Integer | Type::Bool, Token::Bytes(bytes)) => {
             let mut numbers = Reader::new("", bytes);
@@ -94,7 +94,7 @@ fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) 
 }
 
 /// Decodes one map entry, which is a message with a key and a value.
-fn entry(field: &Field, token: &Token<'_>, depth: usize) -> Result<(String, Value), Fault> {
+fn entry(field: &Field, token: &Token<'_>, depth: usize) -> Result<(String, Value), DecodeError> {
     let Token::Bytes(bytes) = token else { return Err(wrong_wire_type(field, token)) };
     let (mut key, mut entry_value) = (String::new(), None);
     for token in Reader::new("Entry", bytes) {
@@ -114,7 +114,12 @@ fn entry(field: &Field, token: &Token<'_>, depth: usize) -> Result<(String, Valu
 }
 
 /// Decodes one value. `previous` is the value from an earlier occurrence of the same field.
-fn value(field: &Field, token: &Token<'_>, depth: usize, previous: Option<Value>) -> Result<Value, Fault> {
+fn value(
+    field: &Field,
+    token: &Token<'_>,
+    depth: usize,
+    previous: Option<Value>,
+) -> Result<Value, DecodeError> {
     Ok(match (field.ty, token) {
         (Type::String, Token::Bytes(bytes)) => json!(utf8(bytes)?),
         (Type::Bytes, Token::Bytes(bytes)) => json!(STANDARD.encode(bytes)),
@@ -141,7 +146,7 @@ fn value(field: &Field, token: &Token<'_>, depth: usize, previous: Option<Value>
 }
 
 /// Decodes an `IntOrString`, whose fields are the type, the integer and the string.
-fn int_or_string(bytes: &[u8]) -> Result<Value, Fault> {
+fn int_or_string(bytes: &[u8]) -> Result<Value, DecodeError> {
     let (mut is_text, mut number, mut text) = (false, 0, "");
     for token in Reader::new("IntOrString", bytes) {
         match token? {
@@ -155,7 +160,7 @@ fn int_or_string(bytes: &[u8]) -> Result<Value, Fault> {
 }
 
 /// Decodes a quantity to a string. An empty quantity is zero.
-fn quantity(bytes: &[u8]) -> Result<Value, Fault> {
+fn quantity(bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut text = "";
     for token in Reader::new("Quantity", bytes) {
         if let (1, Token::Bytes(content)) = token? {
@@ -166,7 +171,7 @@ fn quantity(bytes: &[u8]) -> Result<Value, Fault> {
 }
 
 /// Decodes a message that wraps a list of strings.
-fn string_list(bytes: &[u8]) -> Result<Value, Fault> {
+fn string_list(bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut list = Vec::new();
     for token in Reader::new("ExtraValue", bytes) {
         if let (1, Token::Bytes(text)) = token? {
@@ -177,12 +182,12 @@ fn string_list(bytes: &[u8]) -> Result<Value, Fault> {
 }
 
 /// Decodes the JSON that a `FieldsV1` message contains.
-fn raw_json(bytes: &[u8]) -> Result<Value, Fault> {
+fn raw_json(bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut raw: &[u8] = b"null";
     for token in Reader::new("FieldsV1", bytes) {
         if let (1, Token::Bytes(content)) = token? {
             raw = content;
         }
     }
-    serde_json::from_slice(raw).map_err(|_| Fault::Json)
+    serde_json::from_slice(raw).map_err(|_| DecodeError::Json)
 }

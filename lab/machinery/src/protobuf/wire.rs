@@ -2,7 +2,7 @@
 //!
 //! Decoding errors have the type `Fault`. In that type, "shape" means the wire type, and `BreaksOff` means that the input is truncated.
 
-use super::fault::Fault;
+use super::fault::DecodeError;
 
 /// The maximum nesting depth of groups. Groups are a deprecated protobuf feature that no Kubernetes message uses.
 const MAX_GROUP_DEPTH: usize = 64;
@@ -42,17 +42,17 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a varint, which has seven bits in each byte, least significant first.
-    pub(super) fn varint(&mut self) -> Result<u64, Fault> {
+    pub(super) fn varint(&mut self) -> Result<u64, DecodeError> {
         let mut out = 0;
         for at in 0..10 {
-            let (byte, rest) = self.rest.split_first().ok_or(Fault::BreaksOff)?;
+            let (byte, rest) = self.rest.split_first().ok_or(DecodeError::BreaksOff)?;
             self.rest = rest;
             out |= u64::from(byte & 0x7f) << (7 * at);
             if byte & 0x80 == 0 {
                 return Ok(out);
             }
         }
-        Err(Fault::Overflow)
+        Err(DecodeError::Overflow)
     }
 
     /// Returns whether all input has been read.
@@ -60,15 +60,15 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    fn bytes(&mut self, length: u64) -> Result<&'a [u8], Fault> {
-        let length = i64::try_from(length).map_err(|_| Fault::Length)?;
-        let length = usize::try_from(length).map_err(|_| Fault::BreaksOff)?;
-        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(Fault::BreaksOff)?;
+    fn bytes(&mut self, length: u64) -> Result<&'a [u8], DecodeError> {
+        let length = i64::try_from(length).map_err(|_| DecodeError::Length)?;
+        let length = usize::try_from(length).map_err(|_| DecodeError::BreaksOff)?;
+        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(DecodeError::BreaksOff)?;
         self.rest = rest;
         Ok(bytes)
     }
 
-    fn content(&mut self, wire_type: u64) -> Result<Token<'a>, Fault> {
+    fn content(&mut self, wire_type: u64) -> Result<Token<'a>, DecodeError> {
         Ok(match wire_type {
             0 => Token::Varint(self.varint()?),
             1 => self.bytes(8).map(|_| Token::Other(wire_type))?,
@@ -78,12 +78,12 @@ impl<'a> Reader<'a> {
             }
             3 => self.group().map(|()| Token::Other(wire_type))?,
             5 => self.bytes(4).map(|_| Token::Other(wire_type))?,
-            _ => return Err(Fault::Shape(wire_type)),
+            _ => return Err(DecodeError::Shape(wire_type)),
         })
     }
 
     /// Skips to the end of the current group.
-    fn group(&mut self) -> Result<(), Fault> {
+    fn group(&mut self) -> Result<(), DecodeError> {
         let mut depth = 1_usize;
         while depth > 0 {
             match self.varint()? & 7 {
@@ -92,27 +92,27 @@ impl<'a> Reader<'a> {
                 wire_type => self.content(wire_type).map(|_| ())?,
             }
             if depth > MAX_GROUP_DEPTH {
-                return Err(Fault::Depth);
+                return Err(DecodeError::Depth);
             }
         }
         Ok(())
     }
 
-    fn field(&mut self) -> Result<(u64, Token<'a>), Fault> {
+    fn field(&mut self) -> Result<(u64, Token<'a>), DecodeError> {
         let key = self.varint()?;
         let (number, wire_type) = (key >> 3, key & 7);
         if wire_type == 4 {
-            return Err(Fault::GroupEnd(self.message));
+            return Err(DecodeError::GroupEnd(self.message));
         }
         if number == 0 {
-            return Err(Fault::Number { message: self.message, shape: wire_type });
+            return Err(DecodeError::Number { message: self.message, shape: wire_type });
         }
         Ok((number, self.content(wire_type)?))
     }
 }
 
 impl<'a> Iterator for Reader<'a> {
-    type Item = Result<(u64, Token<'a>), Fault>;
+    type Item = Result<(u64, Token<'a>), DecodeError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.is_done() {

@@ -152,7 +152,7 @@ impl Type {
     }
 
     /// The Go type as decode errors name it, such as `[]v1.ServicePort`.
-    pub fn go_name(&self) -> String {
+    pub(crate) fn go_name(&self) -> String {
         match self {
             Type::Struct(at) => format!("v1.{}", struct_at(*at).name),
             Type::List(list) => format!("[]{}", list.item.go_name()),

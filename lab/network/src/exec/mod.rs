@@ -48,7 +48,7 @@ pub(crate) struct ExecRequest {
     arguments: Vec<String>,
     stdin: bool,
     /// Text that is appended to standard error if the command fails.
-    pub hint: Option<String>,
+    pub(crate) hint: Option<String>,
 }
 
 impl ExecRequest {
@@ -89,8 +89,8 @@ pub(crate) async fn upgrade(request: Request, job: Job) -> Response {
 async fn run_job(job: Job, input: InputReceiver, outputs: OutputSender) -> Value {
     match job {
         Job::Follow(log) => stream_log(&log, &outputs).await,
-        Job::Command(place, exec_request) => {
-            let status = match sandbox::spawn(*place, command(&exec_request)).await {
+        Job::Command(command_context, exec_request) => {
+            let status = match sandbox::spawn(*command_context, command(&exec_request)).await {
                 Ok(child) => relay_until_exit(child, input, outputs.clone()).await,
                 Err(error) => {
                     failure_status(&format!("command not started: {}: {error}", exec_request.program), None)

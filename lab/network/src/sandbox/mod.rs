@@ -46,19 +46,19 @@ const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
 #[derive(Debug, Clone)]
 pub(crate) struct CommandContext {
     /// The pod's network namespace.
-    pub namespace: Namespace,
+    pub(crate) namespace: Namespace,
     /// The pod's host name.
-    pub host: String,
+    pub(crate) host: String,
     /// The content of `/etc/resolv.conf`, or `None` to use the host's file.
-    pub resolver: Option<String>,
+    pub(crate) resolver: Option<String>,
     /// The image of the container.
-    pub image: String,
+    pub(crate) image: String,
     /// The container's environment variables.
-    pub environment: Vec<(String, String)>,
+    pub(crate) environment: Vec<(String, String)>,
     /// The container's files and processes.
-    pub sandbox: Arc<Sandbox>,
+    pub(crate) sandbox: Arc<Sandbox>,
     /// The files that were uploaded to the pod.
-    pub uploads: Uploads,
+    pub(crate) uploads: Uploads,
 }
 
 /// The files and processes of one run of a container.
@@ -90,25 +90,29 @@ impl Sandbox {
 }
 
 /// Starts a command in a container's sandbox, with the container's environment.
-pub(crate) async fn spawn(place: CommandContext, mut command: Command) -> io::Result<Child> {
-    if place.sandbox.stopped.is_cancelled() {
+pub(crate) async fn spawn(command_context: CommandContext, mut command: Command) -> io::Result<Child> {
+    if command_context.sandbox.stopped.is_cancelled() {
         return Err(io::Error::other("the container has terminated"));
     }
-    let handles = place.sandbox.handles.get_or_try_init(|| on_own_thread(place.clone(), create)).await;
+    let handles = command_context
+        .sandbox
+        .handles
+        .get_or_try_init(|| on_own_thread(command_context.clone(), create))
+        .await;
     let handles = handles.map(Arc::clone).map_err(|error| {
         io::Error::new(error.kind(), format!("failed to isolate the container from the host: {error}"))
     })?;
-    command.env_clear().env("HOME", "/").env("HOSTNAME", &place.host);
-    command.envs(place.environment.clone()).env("PATH", root::search_path(&place.image)?);
+    command.env_clear().env("HOME", "/").env("HOSTNAME", &command_context.host);
+    command.envs(command_context.environment.clone()).env("PATH", root::search_path(&command_context.image)?);
     // A process group spans PID namespaces, so without its own process group, a command that runs `kill 0` would signal the lab.
     command.current_dir("/").process_group(0);
-    on_own_thread(place, move |place| {
+    on_own_thread(command_context, move |command_context| {
         // A thread cannot change its mount namespace while it shares its root directory with other threads.
         unshare(CloneFlags::CLONE_FS)?;
         for namespace in &handles.namespaces {
             setns(namespace, CloneFlags::empty())?;
         }
-        root::add_uploads(&place.uploads)?;
+        root::add_uploads(&command_context.uploads)?;
         limit_capabilities()?;
         command.spawn()
     })
@@ -117,32 +121,32 @@ pub(crate) async fn spawn(place: CommandContext, mut command: Command) -> io::Re
 
 /// Runs `work` in the pod's network, on a thread that exits afterwards and may therefore change its namespaces.
 async fn on_own_thread<T: Send + 'static>(
-    place: CommandContext,
+    command_context: CommandContext,
     work: impl FnOnce(&CommandContext) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let runtime = tokio::runtime::Handle::current();
     let task = tokio::task::spawn_blocking(move || {
-        place.namespace.within(|| {
+        command_context.namespace.within(|| {
             let _runtime = runtime.enter();
-            work(&place)
+            work(&command_context)
         })
     });
     task.await.map_err(io::Error::other)?
 }
 
 /// Creates the namespaces and the root directory, and leaves the calling thread in them.
-fn create(place: &CommandContext) -> io::Result<Arc<SandboxHandles>> {
+fn create(command_context: &CommandContext) -> io::Result<Arc<SandboxHandles>> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)?;
-    sethostname(&place.host[..place.host.len().min(MAX_HOSTNAME_LENGTH)])?;
-    let directory = root::assemble(&place.image)?;
+    sethostname(&command_context.host[..command_context.host.len().min(MAX_HOSTNAME_LENGTH)])?;
+    let directory = root::assemble(&command_context.image)?;
     // The first child that starts after this call becomes PID 1. `root::assemble` may start busybox, so it must run first.
     unshare(CloneFlags::CLONE_NEWPID)?;
     let init = init::start(&directory.join("proc"))?;
     let namespaces = NAMESPACES.iter().map(|name| File::open(format!("/proc/thread-self/ns/{name}")));
     let namespaces = namespaces.collect::<io::Result<_>>()?;
-    root::enter(&directory, place.resolver.clone())?;
+    root::enter(&directory, command_context.resolver.clone())?;
     let root = File::open("/")?;
-    let stopped = place.sandbox.stopped.clone();
+    let stopped = command_context.sandbox.stopped.clone();
     tokio::spawn(async move {
         stopped.cancelled().await;
         drop(init);

@@ -52,7 +52,7 @@ const HEALTHY_FOR: Duration = Duration::from_secs(10);
 
 /// The exit of a container, or the eviction of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ended {
+pub enum Termination {
     /// A container exited by itself.
     Container {
         /// The container's name.
@@ -65,29 +65,29 @@ pub enum Ended {
 }
 
 /// A pod's namespace and name, followed by the container exit or eviction to report.
-pub(crate) type PodTermination = (String, String, Ended);
+pub(crate) type PodTermination = (String, String, Termination);
 
 /// What a container's servers need to know about the container and its pod.
 #[derive(Debug, Clone)]
 pub(crate) struct ContainerContext {
     /// The environment in which the container's commands run.
-    pub place: CommandContext,
+    pub(crate) command_context: CommandContext,
     /// The pod's Kubernetes namespace.
-    pub namespace: Arc<str>,
+    pub(crate) namespace: Arc<str>,
     /// The pod's name.
-    pub name: Arc<str>,
+    pub(crate) name: Arc<str>,
     /// The container's name.
-    pub container: Arc<str>,
+    pub(crate) container: Arc<str>,
     /// The pod's log.
-    pub log: Arc<Log>,
+    pub(crate) log: Arc<Log>,
     /// Whether the pod is being deleted.
-    pub is_terminating: Arc<AtomicBool>,
+    pub(crate) is_terminating: Arc<AtomicBool>,
     /// The channel on which terminations are reported.
-    pub termination_sender: mpsc::UnboundedSender<PodTermination>,
+    pub(crate) termination_sender: mpsc::UnboundedSender<PodTermination>,
     /// The pod's addresses.
-    pub addresses: Vec<IpAddr>,
+    pub(crate) addresses: Vec<IpAddr>,
     /// The files that were uploaded to the pod.
-    pub uploads: Uploads,
+    pub(crate) uploads: Uploads,
 }
 
 /// The server on one port of a container.
@@ -114,12 +114,12 @@ impl std::ops::Deref for ContainerServer {
 
 impl ContainerContext {
     /// Describes an exit of this container with `code`, for [`Self::report_termination`].
-    pub(crate) fn container_exit(&self, code: i64) -> Ended {
-        Ended::Container { name: self.container.to_string(), code }
+    pub(crate) fn container_exit(&self, code: i64) -> Termination {
+        Termination::Container { name: self.container.to_string(), code }
     }
 
     /// Reports a container exit or an eviction. The ports are closed later, when the pod's status shows the termination.
-    pub(crate) fn report_termination(&self, ended: Ended) {
+    pub(crate) fn report_termination(&self, ended: Termination) {
         let _ = self.termination_sender.send((self.namespace.to_string(), self.name.to_string(), ended));
     }
 }
@@ -141,7 +141,7 @@ pub(crate) fn serve(context: &ContainerContext, ports: Vec<PortConfig>) -> JoinS
         let (all_ports_open, listen) = (Arc::clone(&all_ports_open), Arc::new(listen));
         let server =
             ContainerServer { context: context.clone(), listen, started_at, all_ports_open, closing, closed };
-        let namespace = context.place.namespace.clone();
+        let namespace = context.command_context.namespace.clone();
         let started = match protocol {
             Protocol::Http => streams::listen_tcp(&namespace, port)
                 .map(|listener| serve_http(&mut tasks, listener, server.clone())),
@@ -217,7 +217,7 @@ async fn serve_tcp(listener: TcpListener, server: ContainerServer) {
         server.log.write(format!("{} {} connected", log_timestamp(), canonical(peer)));
         match server.listen.response_mode {
             ResponseMode::Reset => drop(tokio::spawn(reset_connection(stream))),
-            _ => drop(stream.write_all(server.place.host.as_bytes()).await),
+            _ => drop(stream.write_all(server.command_context.host.as_bytes()).await),
         }
     }
 }
@@ -248,8 +248,11 @@ async fn serve_sctp(listener: TcpListener, server: ContainerServer) {
 }
 
 fn serve_udp(tasks: &mut JoinSet<()>, server: ContainerServer) -> io::Result<()> {
-    let socket =
-        streams::bind(&server.place.namespace, server.listen.port, std::net::UdpSocket::bind::<SocketAddr>)?;
+    let socket = streams::bind(
+        &server.command_context.namespace,
+        server.listen.port,
+        std::net::UdpSocket::bind::<SocketAddr>,
+    )?;
     socket.set_nonblocking(true)?;
     let socket = UdpSocket::from_std(socket)?;
     tasks.spawn(async move {
@@ -267,7 +270,12 @@ fn serve_udp(tasks: &mut JoinSet<()>, server: ContainerServer) -> io::Result<()>
 fn reply_to(server: &ContainerServer, received: &[u8], peer: SocketAddr, transport: &str) -> String {
     let received = String::from_utf8_lossy(received).trim().to_owned();
     server.log.write(format!("{} {peer} {received:?} over {transport}", log_timestamp()));
-    datagram_response(&server.listen.response_mode, (&server.name, &server.place.host), &received, peer)
+    datagram_response(
+        &server.listen.response_mode,
+        (&server.name, &server.command_context.host),
+        &received,
+        peer,
+    )
 }
 
 /// Returns the response to a datagram, for a pod with this name and hostname.
@@ -314,8 +322,8 @@ async fn handle_request(
         ResponseMode::ClientAddress => {
             format!("hello from {}\nclient_address={}\n", server.name, peer.ip()).into_response()
         }
-        ResponseMode::HostnameLine => format!("{}\n", server.place.host).into_response(),
-        ResponseMode::Hostname => server.place.host.clone().into_response(),
+        ResponseMode::HostnameLine => format!("{}\n", server.command_context.host).into_response(),
+        ResponseMode::Hostname => server.command_context.host.clone().into_response(),
         ResponseMode::Text(text) => text.clone().into_response(),
         ResponseMode::Netexec => netexec::handle_request(&server, peer, request).await,
         ResponseMode::Liveness => liveness(server.started_at.elapsed()).into_response(),
@@ -332,8 +340,9 @@ async fn no_snat(server: &ContainerServer, peer: SocketAddr, uri: &Uri) -> Respo
             let query = Query::<HashMap<String, String>>::try_from_uri(uri).map(|Query(query)| query);
             let ips = query.ok().and_then(|mut query| query.remove("ips")).unwrap_or_default();
             let (context, port) = (server.context.clone(), server.listen.port);
-            let check_source =
-                move || dial::check_source_address(&context.place.namespace, &context.addresses, &ips, port);
+            let check_source = move || {
+                dial::check_source_address(&context.command_context.namespace, &context.addresses, &ips, port)
+            };
             match tokio::task::spawn_blocking(check_source).await {
                 Ok(Ok(())) => StatusCode::OK.into_response(),
                 Ok(Err(reason)) => (StatusCode::INTERNAL_SERVER_ERROR, reason).into_response(),

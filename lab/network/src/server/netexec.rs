@@ -36,7 +36,7 @@ async fn handle_uri(server: &ContainerServer, peer: SocketAddr, request: Request
     match uri.path() {
         "/upload" => upload(server, request).await,
         "/" => format!("NOW: {}", log_timestamp()).into_response(),
-        "/hostname" | "/hostName" => server.place.host.clone().into_response(),
+        "/hostname" | "/hostName" => server.command_context.host.clone().into_response(),
         "/clientip" => peer.to_string().into_response(),
         "/serverport" => server.listen.port.to_string().into_response(),
         // A terminating pod should get no new connections.
@@ -66,7 +66,7 @@ async fn handle_uri(server: &ContainerServer, peer: SocketAddr, request: Request
             json_response(shell(server, &command).await)
         }
         "/dial" => {
-            let (namespace, query) = (server.place.namespace.clone(), query.clone());
+            let (namespace, query) = (server.command_context.namespace.clone(), query.clone());
             let dialed = tokio::task::spawn_blocking(move || dial::dial(&namespace, &query)).await;
             json_response(dialed.unwrap_or_else(|error| failure_response(&error.to_string())))
         }
@@ -156,7 +156,7 @@ async fn shell(server: &ContainerServer, command: &str) -> (StatusCode, Value) {
     let mut process = Command::new("/bin/sh");
     process.args(["-c", command]).kill_on_drop(true).stdin(Stdio::null());
     process.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let outcome = match sandbox::spawn(server.place.clone(), process).await {
+    let outcome = match sandbox::spawn(server.command_context.clone(), process).await {
         Ok(child) => child.wait_with_output().await,
         Err(error) => Err(error),
     };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rustls::ServerConfig;
-use service_tls::Authority;
+use service_tls::CertificateAuthority;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::either::Either;
@@ -41,9 +41,9 @@ pub(super) fn listen_sctp(namespace: &Namespace, port: u16) -> io::Result<TcpLis
 }
 
 /// Returns the CA that signs the pods' certificates. No client trusts it.
-fn authority() -> Option<&'static Authority> {
-    static AUTHORITY: OnceLock<Option<Authority>> = OnceLock::new();
-    AUTHORITY.get_or_init(|| Authority::generate().ok()).as_ref()
+fn authority() -> Option<&'static CertificateAuthority> {
+    static AUTHORITY: OnceLock<Option<CertificateAuthority>> = OnceLock::new();
+    AUTHORITY.get_or_init(|| CertificateAuthority::generate().ok()).as_ref()
 }
 
 /// The TLS configuration of a pod, with a certificate for `addresses` and for the loopback addresses.

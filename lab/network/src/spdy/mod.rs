@@ -58,9 +58,9 @@ pub(crate) struct Session<T> {
 pub(crate) struct Stream {
     headers: headers::Headers,
     /// The data from the client.
-    pub incoming: mpsc::Receiver<Vec<u8>>,
+    pub(crate) incoming: mpsc::Receiver<Vec<u8>>,
     /// The sender for data to the client.
-    pub outgoing: Outgoing,
+    pub(crate) outgoing: Outgoing,
 }
 
 /// The server-to-client direction of a stream.

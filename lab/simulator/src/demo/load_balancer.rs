@@ -15,7 +15,6 @@ const POOLS: GroupResource = (crds::GROUP, "loadbalancerpools");
 
 /// What the lab does for LoadBalancer Services without a class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LoadBalancers {
     /// The lab does nothing, so the Services stay pending.
     Pending,

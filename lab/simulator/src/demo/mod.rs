@@ -46,7 +46,7 @@ const MAX_ROWS: usize = 4;
 pub enum DemoError {
     /// The lab rejected an object.
     #[error("cannot create {what}: {reason}")]
-    Refused {
+    Rejected {
         /// The kind and the name.
         what: String,
         /// The API server's error response.
@@ -66,32 +66,11 @@ pub struct Access<'a> {
     pub nodes: usize,
 }
 
-/// Creates the demo's objects and prints them.
+/// Creates the demo's objects and prints them. Returns the LoadBalancer Service's address if a node announces it.
 ///
 /// # Errors
 /// Fails if the lab rejects an object, or if the output is closed. An object that already exists is not an error.
-pub async fn run(api: &Arc<Api>, access: Access<'_>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
-    tour(api, access, out).await?;
-    suggest(out, access, "service-controller-manager", None)
-}
-
-/// Like [`run`], but does not print the suggested commands at the end.
-///
-/// # Errors
-/// As [`run`].
 pub async fn tour(
-    api: &Arc<Api>,
-    access: Access<'_>,
-    out: &mut (impl Write + Send),
-) -> Result<(), DemoError> {
-    tour_with(api, access, LoadBalancers::Pending, out).await.map(|_| ())
-}
-
-/// Like [`tour`], but for a lab that may have load balancers. Returns the LoadBalancer Service's address if a node announces it.
-///
-/// # Errors
-/// As [`run`].
-pub async fn tour_with(
     api: &Arc<Api>,
     access: Access<'_>,
     load_balancers: LoadBalancers,
@@ -128,24 +107,12 @@ pub async fn tour_with(
     Ok(announced)
 }
 
-/// Ends the demo with four things to try and the link to the web UI. `program` is the command that runs this binary.
+/// Ends the demo with four things to try and the link to the web UI. `program` is the command that runs this binary, and
+/// `announced` is the address that [`tour`] returned.
 ///
 /// # Errors
 /// When the output is closed.
 pub fn suggest(
-    out: &mut impl Write,
-    access: Access<'_>,
-    program: &str,
-    link: Option<&str>,
-) -> Result<(), DemoError> {
-    suggest_with(out, access, program, link, None)
-}
-
-/// Like [`suggest`], but can suggest connecting to the load balancer. `announced` is the address that [`tour_with`] returned, if any.
-///
-/// # Errors
-/// When the output is closed.
-pub fn suggest_with(
     out: &mut impl Write,
     access: Access<'_>,
     program: &str,
@@ -214,7 +181,7 @@ impl Demo {
     ) -> Result<(), DemoError> {
         match self.local.create(kind, namespace, object) {
             Err(reason) if reason.code() != 409 => {
-                Err(DemoError::Refused { what: format!("{name} {}", meta(object, "name")), reason })
+                Err(DemoError::Rejected { what: format!("{name} {}", meta(object, "name")), reason })
             }
             _ => Ok(()),
         }
@@ -459,7 +426,8 @@ mod tests {
         let mut shown = Vec::new();
         for _ in 0..2 {
             shown.clear();
-            run(&api, access, &mut shown).await.unwrap();
+            tour(&api, access, LoadBalancers::Pending, &mut shown).await.unwrap();
+            suggest(&mut shown, access, "service-controller-manager", None, None).unwrap();
         }
         let text = String::from_utf8(shown).unwrap();
         for expected in [

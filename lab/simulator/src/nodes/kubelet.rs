@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::clock::Clock;
 use super::lifecycle::{self, PodEvent, PodState};
 use super::probes::ProbeKind;
-use super::probing::{Ended, Found, ProbeAttempt, ProbeTracker};
+use super::probing::{ProbeAttempt, ProbeResult, ProbeTracker, Termination};
 use super::taints::Readiness;
 use super::{Key, SimulatedNode};
 use crate::events::{self, EventSubject, RecurringEvent};
@@ -59,15 +59,15 @@ pub(super) struct Kubelets {
 #[derive(Debug)]
 pub(super) struct DueProbe {
     /// The pod.
-    pub key: Key,
+    pub(crate) key: Key,
     /// The pod's UID, which distinguishes pods with the same name.
-    pub uid: String,
+    pub(crate) uid: String,
     /// Identifies the container, which of its probes is due, and which run of the container is probed.
-    pub due: ProbeAttempt,
+    pub(crate) due: ProbeAttempt,
     /// The container in the pod's spec.
-    pub container: Value,
+    pub(crate) container: Value,
     /// The probe in the container's spec.
-    pub probe: Value,
+    pub(crate) probe: Value,
 }
 
 /// The error for a node that has no address left for a pod.
@@ -87,7 +87,7 @@ impl Kubelets {
     }
 
     /// Records a probe result. The caller must then sync the pod.
-    pub(super) fn record_result(&mut self, due_probe: &DueProbe, result: &Found, now: Timestamp) {
+    pub(super) fn record_result(&mut self, due_probe: &DueProbe, result: &ProbeResult, now: Timestamp) {
         let record = self.pods.get_mut(&due_probe.key).filter(|record| record.uid == due_probe.uid);
         if let Some(PodRecord { probing: Some(probing), clock, .. }) = record {
             probing.record_result(&due_probe.due, result, clock.read(now));
@@ -95,12 +95,12 @@ impl Kubelets {
     }
 
     /// Records a container exit or an eviction. The caller must then sync the pod.
-    pub(super) fn record_termination(&mut self, key: &Key, termination: &Ended, now: Timestamp) {
+    pub(super) fn record_termination(&mut self, key: &Key, termination: &Termination, now: Timestamp) {
         if let Some(PodRecord { probing: Some(probing), clock, .. }) = self.pods.get_mut(key) {
             let now = clock.read(now);
             match termination {
-                Ended::Container { name, code } => probing.exited(name, *code, now),
-                Ended::Evicted(message) => probing.evicted(message, now),
+                Termination::Container { name, code } => probing.exited(name, *code, now),
+                Termination::Evicted(message) => probing.evicted(message, now),
             }
         }
     }

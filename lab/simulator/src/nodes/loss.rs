@@ -23,12 +23,12 @@ use crate::store::{Event, EventType};
 
 /// The delays in handling a lost node.
 #[derive(Clone, Copy, Debug)]
-pub struct Times {
+pub(crate) struct Delays {
     /// How long a node must be missing before its pods are removed.
-    pub quarantine: SignedDuration,
+    pub(crate) quarantine: SignedDuration,
 }
 
-impl Default for Times {
+impl Default for Delays {
     /// Returns upstream's values.
     fn default() -> Self {
         Self { quarantine: SignedDuration::from_secs(40) }
@@ -39,7 +39,11 @@ impl Default for Times {
 ///
 /// # Errors
 /// Fails if the API server does not serve pods and nodes.
-pub async fn run(local: &Local, times: Times, stop: impl Future<Output = ()>) -> Result<(), ApiError> {
+pub(crate) async fn monitor_nodes(
+    local: &Local,
+    times: Delays,
+    stop: impl Future<Output = ()>,
+) -> Result<(), ApiError> {
     let mut stop = pin!(stop);
     loop {
         let (nodes, mut node_watch) = local.list_and_watch(NODES)?;
@@ -108,7 +112,7 @@ struct Decision {
     action: PodAction,
 }
 
-fn decide(pod: &Value, node: &NodeState, times: Times, now: Timestamp) -> Decision {
+fn decide(pod: &Value, node: &NodeState, times: Delays, now: Timestamp) -> Decision {
     let deleted = !meta(pod, "deletionTimestamp").is_empty();
     match node {
         NodeState::Gone(since) => {
@@ -130,7 +134,7 @@ fn decide(pod: &Value, node: &NodeState, times: Times, now: Timestamp) -> Decisi
 
 struct NodeLossController {
     local: Local,
-    times: Times,
+    times: Delays,
     nodes: HashMap<String, NodeState>,
     /// The pods by node name, whether or not that Node exists.
     pods: HashMap<String, BTreeSet<Key>>,
@@ -139,7 +143,7 @@ struct NodeLossController {
 }
 
 impl NodeLossController {
-    fn new(local: Local, times: Times) -> Self {
+    fn new(local: Local, times: Delays) -> Self {
         Self { local, times, nodes: HashMap::new(), pods: HashMap::new(), scheduled_checks: BTreeSet::new() }
     }
 
@@ -367,7 +371,7 @@ mod tests {
             local.create(PODS, "default", &json!({"metadata": {"name": name}, "spec": spec})).unwrap();
         }
         let mut loss_controller =
-            NodeLossController::new(local.clone(), Times { quarantine: SignedDuration::ZERO });
+            NodeLossController::new(local.clone(), Delays { quarantine: SignedDuration::ZERO });
         for pod in local.list(PODS, None) {
             loss_controller.index_pod(&pod);
         }
@@ -414,6 +418,6 @@ mod tests {
         #[case] now: i64,
         #[case] (unready, action): (bool, PodAction),
     ) {
-        assert_eq!(decide(&pod(deleted), &node, Times::default(), at(now)), Decision { unready, action });
+        assert_eq!(decide(&pod(deleted), &node, Delays::default(), at(now)), Decision { unready, action });
     }
 }

@@ -25,10 +25,11 @@ mod taints;
 #[cfg(test)]
 mod tests;
 
-pub use loss::{Times, run as watch_over};
-pub use probing::{Ended, Found};
+pub(crate) use loss::{Delays, monitor_nodes};
+pub use probing::{ProbeResult, Termination};
 pub use registration::stored;
-pub use runner::{ProbeRequest, Prober, run};
+pub(crate) use runner::run;
+pub use runner::{ProbeRequest, Prober};
 pub(crate) use scheduler::matches_node_selection;
 pub use simulated_node::{SIMULATED, Settings, SettingsError, SimulatedNode, simulated_nodes};
 pub(crate) use taints::untolerated_taint;

@@ -49,20 +49,20 @@ pub(super) enum Probe {
     /// The probe passes after this time. If the container has no such probe, the time is 0.
     PassesAfter(i64),
     /// The probe can never pass.
-    NeverPasses(Failing),
+    NeverPasses(FailingProbe),
 }
 
 /// A probe that can never pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Failing {
+pub(super) struct FailingProbe {
     /// The time of the first attempt.
-    pub first: i64,
+    pub(crate) first: i64,
     /// The interval between attempts.
-    pub period: i64,
+    pub(crate) period: i64,
     /// The number of consecutive failures after which the probe counts as failed.
-    pub threshold: i64,
+    pub(crate) threshold: i64,
     /// The way in which each attempt fails.
-    pub failure_kind: FailureKind,
+    pub(crate) failure_kind: FailureKind,
 }
 
 /// The way in which a probe fails.
@@ -74,7 +74,7 @@ pub(super) enum FailureKind {
     CommandFailed,
 }
 
-impl Failing {
+impl FailingProbe {
     /// Returns the number of failures `age` milliseconds after the probe was enabled.
     pub(super) fn failures(self, age: i64) -> i64 {
         if age < self.first { 0 } else { (age - self.first) / self.period + 1 }
@@ -94,7 +94,7 @@ pub(super) fn probe(container: &Value, kind: ProbeKind) -> Probe {
     let number = |field: &str| probe.get(field).and_then(Value::as_i64).unwrap_or_default().max(0);
     let seconds = |field: &str| number(field).saturating_mul(1000);
     if let Some(failure_kind) = predict_failure(probe) {
-        return Probe::NeverPasses(Failing {
+        return Probe::NeverPasses(FailingProbe {
             first: seconds("initialDelaySeconds").saturating_add(1000),
             period: seconds("periodSeconds").max(1000),
             threshold: number("failureThreshold").max(1),
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     fn never_passes(first: i64, period: i64, threshold: i64, failure_kind: FailureKind) -> Probe {
-        Probe::NeverPasses(Failing { first, period, threshold, failure_kind })
+        Probe::NeverPasses(FailingProbe { first, period, threshold, failure_kind })
     }
 
     #[rstest]
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn failures_are_counted_up_to_the_threshold() {
         let failing =
-            Failing { first: 1000, period: 5000, threshold: 3, failure_kind: FailureKind::NotFound };
+            FailingProbe { first: 1000, period: 5000, threshold: 3, failure_kind: FailureKind::NotFound };
         let counts: Vec<i64> =
             [999, 1000, 5999, 6000, 11_000].iter().map(|age| failing.failures(*age)).collect();
         assert_eq!(counts, [0, 1, 1, 2, 3]);

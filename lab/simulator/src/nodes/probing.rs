@@ -12,7 +12,7 @@ use super::probes::{BACK_OFF, FIRST_RESTART_DELAY, KILLED_EXIT_CODE, ProbeKind};
 
 /// The result of one probe attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum ProbeResult {
     /// The probe passed.
     Passed,
     /// The probe failed, with this message for the Event.
@@ -21,7 +21,7 @@ pub enum Found {
 
 /// The exit of a container or the eviction of a pod, as reported under `lab --network`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum Termination {
     /// A container exited by itself.
     Container {
         /// The container's name.
@@ -37,41 +37,41 @@ pub enum Ended {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProbeAttempt {
     /// The index of the container among the pod's sidecars and main containers.
-    pub container: usize,
+    pub(crate) container: usize,
     /// The type of the probe.
-    pub kind: ProbeKind,
+    pub(crate) kind: ProbeKind,
     /// Which run of the container is probed. The number starts at 0 and increases each time the container terminates.
-    pub run: i64,
+    pub(crate) run: i64,
 }
 
 /// The end of a run, either because a probe killed the container or because it exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stop {
     /// When the run began.
-    pub begun: Timestamp,
+    pub(crate) begun: Timestamp,
     /// When it ended.
-    pub ended: Timestamp,
+    pub(crate) ended: Timestamp,
     /// The exit code.
-    pub exit_code: i64,
+    pub(crate) exit_code: i64,
     /// When the next run begins, or `None` if the container is not restarted.
-    pub restarts_at: Option<Timestamp>,
+    pub(crate) restarts_at: Option<Timestamp>,
 }
 
 /// The state of a container according to its probes and exits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Observed {
     /// How often the container has terminated.
-    pub stops: i64,
+    pub(crate) stops: i64,
     /// The most recent termination.
-    pub stop: Option<Stop>,
+    pub(crate) stop: Option<Stop>,
     /// Whether the startup probe has passed.
-    pub started: bool,
+    pub(crate) started: bool,
     /// Whether the readiness probe passes.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// When readiness last changed, or `None` if it has not changed since the container started.
-    pub since: Option<Timestamp>,
+    pub(crate) since: Option<Timestamp>,
     /// For each probe: its type, the number of failures, the number of kills that it caused, and the last failure message.
-    pub failures: Vec<(ProbeKind, i64, i64, String)>,
+    pub(crate) failures: Vec<(ProbeKind, i64, i64, String)>,
 }
 
 #[derive(Debug)]
@@ -154,9 +154,9 @@ impl ProbeState {
     }
 
     /// Counts a result. If this changes `passes`, returns the new value.
-    fn count(&mut self, result: &Found, now: Timestamp) -> Option<bool> {
-        let passed = *result == Found::Passed;
-        if let Found::Failed(message) = result {
+    fn count(&mut self, result: &ProbeResult, now: Timestamp) -> Option<bool> {
+        let passed = *result == ProbeResult::Passed;
+        if let ProbeResult::Failed(message) = result {
             self.total_failures += 1;
             self.last_failure.clone_from(message);
         }
@@ -271,7 +271,7 @@ impl ProbeTracker {
     }
 
     /// Records the result of a probe.
-    pub(super) fn record_result(&mut self, attempt: &ProbeAttempt, result: &Found, now: Timestamp) {
+    pub(super) fn record_result(&mut self, attempt: &ProbeAttempt, result: &ProbeResult, now: Timestamp) {
         let deleted = self.deleted;
         let Some(container) = self.containers.get_mut(attempt.container) else { return };
         if container.run != attempt.run || container.begun.is_none() {
@@ -356,7 +356,7 @@ mod tests {
     }
 
     /// Records `result` for every probe attempt up to the time `until`. Returns the number of attempts and the container's final state.
-    fn run_probes_until(probing: &mut ProbeTracker, until: i64, result: &Found) -> (usize, Observed) {
+    fn run_probes_until(probing: &mut ProbeTracker, until: i64, result: &ProbeResult) -> (usize, Observed) {
         let mut attempts = 0;
         while let Some(next) = probing.next_due_at().filter(|next| *next <= at(until)) {
             for due in probing.take_due(next) {
@@ -367,8 +367,8 @@ mod tests {
         (attempts, probing.observed("c").unwrap())
     }
 
-    fn failed() -> Found {
-        Found::Failed("HTTP probe failed with statuscode: 500".to_owned())
+    fn failed() -> ProbeResult {
+        ProbeResult::Failed("HTTP probe failed with statuscode: 500".to_owned())
     }
 
     #[test]
@@ -377,9 +377,9 @@ mod tests {
             "successThreshold": 2, "failureThreshold": 3}}));
         assert_eq!(probing.next_due_at(), Some(at(3000)));
         assert!(!probing.observed("c").unwrap().ready);
-        let (attempts, observed) = run_probes_until(&mut probing, 3000, &Found::Passed);
+        let (attempts, observed) = run_probes_until(&mut probing, 3000, &ProbeResult::Passed);
         assert_eq!((attempts, observed.ready), (1, false));
-        let (_, observed) = run_probes_until(&mut probing, 8000, &Found::Passed);
+        let (_, observed) = run_probes_until(&mut probing, 8000, &ProbeResult::Passed);
         assert_eq!((observed.ready, observed.since), (true, Some(at(8000))));
         let (attempts, observed) = run_probes_until(&mut probing, 18_000, &failed());
         assert_eq!((attempts, observed.ready), (2, true));
@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn a_failed_liveness_probe_restarts_the_container() {
         let mut probing = probing(json!({"livenessProbe": {"periodSeconds": 1, "failureThreshold": 2}}));
-        let (_, observed) = run_probes_until(&mut probing, 1000, &Found::Passed);
+        let (_, observed) = run_probes_until(&mut probing, 1000, &ProbeResult::Passed);
         assert_eq!((observed.ready, observed.stops), (true, 0));
         let (attempts, observed) = run_probes_until(&mut probing, 60_000, &failed());
         let stop = Stop {
@@ -417,7 +417,7 @@ mod tests {
             "readinessProbe": {"periodSeconds": 1}, "livenessProbe": {"periodSeconds": 1}}));
         let (attempts, observed) = run_probes_until(&mut probing, 5000, &failed());
         assert_eq!((attempts, observed.started, observed.ready), (5, false, false));
-        let (attempts, observed) = run_probes_until(&mut probing, 6000, &Found::Passed);
+        let (attempts, observed) = run_probes_until(&mut probing, 6000, &ProbeResult::Passed);
         assert_eq!((attempts, observed.started, observed.ready), (3, true, true));
     }
 
@@ -426,7 +426,7 @@ mod tests {
         let mut probing = probing(json!({"readinessProbe": {}}));
         let due = probing.take_due(at(1000)).remove(0);
         probing.exited("c", 3, at(2000));
-        probing.record_result(&due, &Found::Passed, at(2500));
+        probing.record_result(&due, &ProbeResult::Passed, at(2500));
         let observed = probing.observed("c").unwrap();
         assert_eq!((observed.ready, observed.stop.map(|stop| stop.exit_code)), (false, Some(3)));
         assert_eq!(probing.next_due_at(), None);

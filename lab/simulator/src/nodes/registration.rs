@@ -105,7 +105,7 @@ pub(super) fn fill_in_node(local: &Local, simulated: &SimulatedNode, now: Timest
             remove_key(node, "/metadata/annotations", GIVEN_ZONE);
         }
         if node.pointer("/spec/podCIDRs").is_none_or(|ranges| ranges.as_array().is_none_or(Vec::is_empty)) {
-            let ranges = simulated.shown_ranges();
+            let ranges = simulated.pod_cidrs();
             node["spec"]["podCIDR"] = ranges[0].clone();
             node["spec"]["podCIDRs"] = ranges;
         }
@@ -129,7 +129,7 @@ fn reconcile_node(
     now: Timestamp,
 ) -> Result<(), ApiError> {
     let name = simulated.name.as_str();
-    if node.pointer("/spec/podCIDRs") != Some(&simulated.shown_ranges()) {
+    if node.pointer("/spec/podCIDRs") != Some(&simulated.pod_cidrs()) {
         // The pod CIDRs of a Node are immutable.
         tracing::warn!(
             node = name,

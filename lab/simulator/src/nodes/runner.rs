@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::kubelet::{DueProbe, Kubelets};
 use super::probes::{failure_message, predict_failure};
-use super::probing::{Ended, Found};
+use super::probing::{ProbeResult, Termination};
 use super::scheduler::{self, Candidate, Unschedulable};
 use super::taints::{self, Readiness};
 use super::{Key, SimulatedNode, registration};
@@ -51,10 +51,10 @@ pub trait Prober: Send + Sync {
     }
 
     /// Runs a probe once, within the probe's own timeout.
-    fn ask(&self, request: ProbeRequest) -> BoxFuture<'static, Found>;
+    fn probe(&self, request: ProbeRequest) -> BoxFuture<'static, ProbeResult>;
 
     /// Waits for the next container exit or eviction, and returns it with the pod's namespace and name.
-    fn ended(&self) -> BoxFuture<'_, (String, String, Ended)>;
+    fn next_termination(&self) -> BoxFuture<'_, (String, String, Termination)>;
 }
 
 /// Runs the nodes until `stop` completes. With a prober, the pods' probes are executed. Without a prober, pods follow a
@@ -62,7 +62,7 @@ pub trait Prober: Send + Sync {
 ///
 /// # Errors
 /// Fails if the API server does not serve pods and nodes, or rejects the Node objects.
-pub async fn run(
+pub(crate) async fn run(
     local: &Local,
     simulated_nodes: Vec<SimulatedNode>,
     prober: Option<Arc<dyn Prober>>,
@@ -134,7 +134,7 @@ pub async fn run(
 }
 
 /// Runs a probe.
-async fn run_probe(prober: Arc<dyn Prober>, due_probe: DueProbe) -> (DueProbe, Found) {
+async fn run_probe(prober: Arc<dyn Prober>, due_probe: DueProbe) -> (DueProbe, ProbeResult) {
     let (namespace, pod) = (due_probe.key.0.to_string(), due_probe.key.1.to_string());
     let request = ProbeRequest {
         namespace,
@@ -143,18 +143,18 @@ async fn run_probe(prober: Arc<dyn Prober>, due_probe: DueProbe) -> (DueProbe, F
         probe: due_probe.probe.clone(),
     };
     let result = if prober.can_run(&request) {
-        prober.ask(request).await
+        prober.probe(request).await
     } else {
         predict_failure(&request.probe)
-            .map_or(Found::Passed, |kind| Found::Failed(failure_message(kind).to_owned()))
+            .map_or(ProbeResult::Passed, |kind| ProbeResult::Failed(failure_message(kind).to_owned()))
     };
     (due_probe, result)
 }
 
 /// Waits for the next container exit or eviction. Without a prober, it never completes.
-async fn next_termination(prober: Option<&dyn Prober>) -> (String, String, Ended) {
+async fn next_termination(prober: Option<&dyn Prober>) -> (String, String, Termination) {
     match prober {
-        Some(prober) => prober.ended().await,
+        Some(prober) => prober.next_termination().await,
         None => std::future::pending().await,
     }
 }
@@ -202,13 +202,13 @@ impl Simulation {
         }
     }
 
-    fn record_result(&mut self, due_probe: &DueProbe, result: &Found) {
+    fn record_result(&mut self, due_probe: &DueProbe, result: &ProbeResult) {
         let now = Timestamp::now();
         self.kubelets.record_result(due_probe, result, now);
         self.sync_by_key(&due_probe.key, now);
     }
 
-    fn record_termination(&mut self, key: &Key, termination: &Ended) {
+    fn record_termination(&mut self, key: &Key, termination: &Termination) {
         let now = Timestamp::now();
         self.kubelets.record_termination(key, termination, now);
         self.sync_by_key(key, now);

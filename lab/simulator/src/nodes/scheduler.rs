@@ -19,11 +19,11 @@ use super::taints::{self, Readiness};
 pub(super) struct Candidate<'a> {
     /// The index of the simulated node. The round-robin order uses this index, so that the order stays the same when Nodes are added or
     /// deleted.
-    pub node_index: usize,
+    pub(crate) node_index: usize,
     /// The Node object.
-    pub node: &'a Value,
+    pub(crate) node: &'a Value,
     /// The number of non-terminated pods on the node.
-    pub pods: usize,
+    pub(crate) pods: usize,
 }
 
 /// The reason why a pod stays unbound, as in upstream's `FailedScheduling` Event.

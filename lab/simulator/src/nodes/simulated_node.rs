@@ -23,9 +23,9 @@ pub const SIMULATED: &str = "lab.service-controller-manager.io/simulated";
 pub const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
 /// The annotation that records which zone `--zones` assigned to the node. If the zone label differs from the flag at a later start, the
 /// annotation shows whether the flag changed or a user edited the label.
-pub const GIVEN_ZONE: &str = "lab.service-controller-manager.io/zone";
+pub(crate) const GIVEN_ZONE: &str = "lab.service-controller-manager.io/zone";
 /// The label with a node's zone.
-pub const ZONE: &str = "topology.kubernetes.io/zone";
+pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
 /// The offset of the first pod address in each of a node's ranges, and the number of pod addresses. Pod addresses exclude the network
 /// address, the first address (the gateway) and the broadcast address.
 const POD_OFFSETS: (u32, u32) = (2, 253);
@@ -124,12 +124,12 @@ pub fn pods_of_all_nodes(family: Family) -> IpNet {
 
 impl SimulatedNode {
     /// The Node object.
-    pub fn object(&self, now: Timestamp) -> Value {
+    pub(crate) fn object(&self, now: Timestamp) -> Value {
         let mut annotations = json!({SIMULATED: "true", "node.alpha.kubernetes.io/ttl": "0"});
         if let Some(zone) = &self.zone {
             annotations[GIVEN_ZONE] = json!(zone);
         }
-        let ranges = self.shown_ranges();
+        let ranges = self.pod_cidrs();
         json!({
             "metadata": {"name": self.name, "labels": self.labels(), "annotations": annotations},
             "spec": {"podCIDR": ranges[0], "podCIDRs": ranges},
@@ -138,7 +138,7 @@ impl SimulatedNode {
     }
 
     /// The labels that a kubelet gives its Node, and the zone.
-    pub fn labels(&self) -> Value {
+    pub(crate) fn labels(&self) -> Value {
         let mut labels = json!({
             "kubernetes.io/hostname": self.name, "kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64",
             "beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
@@ -150,19 +150,19 @@ impl SimulatedNode {
     }
 
     /// Returns the value of the Node's `spec.podCIDRs`.
-    pub fn shown_ranges(&self) -> Value {
+    pub(crate) fn pod_cidrs(&self) -> Value {
         self.pod_ranges.iter().map(ToString::to_string).collect()
     }
 
     /// Returns the value of the Node's `status.addresses`.
-    pub fn shown_addresses(&self) -> Value {
+    pub(crate) fn status_addresses(&self) -> Value {
         let internal_ips =
             self.addresses.iter().map(|address| json!({"type": "InternalIP", "address": address}));
         internal_ips.chain([json!({"type": "Hostname", "address": self.name})]).collect()
     }
 
     /// The status that a kubelet reports when it registers.
-    pub fn status(&self, now: Timestamp) -> Value {
+    pub(crate) fn status(&self, now: Timestamp) -> Value {
         let time = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
         let condition = |kind: &str, status: &str, reason: &str, message: &str| {
             json!({
@@ -179,7 +179,7 @@ impl SimulatedNode {
                 condition("PIDPressure", "False", "KubeletHasSufficientPID", "simulated node has sufficient PID available"),
                 condition("Ready", "True", "KubeletReady", "simulated node is posting ready status"),
             ],
-            "addresses": self.shown_addresses(),
+            "addresses": self.status_addresses(),
             "nodeInfo": {
                 "kubeletVersion": "v1.36.2", "kubeProxyVersion": "", "osImage": "simulated", "kernelVersion": "none",
                 "containerRuntimeVersion": "simulated://0", "operatingSystem": "linux", "architecture": "amd64",
@@ -192,7 +192,7 @@ impl SimulatedNode {
     /// an address in `used`.
     ///
     /// Returns the addresses, and the position to pass as `after` in the next call. Returns `None` if the ranges are full.
-    pub fn pod_addresses(&self, used: &BTreeSet<IpAddr>, after: u32) -> Option<(Vec<IpAddr>, u32)> {
+    pub(crate) fn pod_addresses(&self, used: &BTreeSet<IpAddr>, after: u32) -> Option<(Vec<IpAddr>, u32)> {
         let (first_offset, count) = POD_OFFSETS;
         (0..count).map(|step| (after + step) % count).find_map(|position| {
             let addresses: Vec<IpAddr> =

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use service_api::address::Family;
 use tokio_util::sync::CancellationToken;
 
-use super::{Settings, Times, run, simulated_nodes, watch_over};
+use super::{Delays, Settings, monitor_nodes, run, simulated_nodes};
 use crate::local::{DEPLOYMENTS, EVENTS, GroupResource, Local, NODES, PODS, REPLICA_SETS};
 use crate::registry::object::meta;
 use crate::testing;
@@ -35,8 +35,8 @@ impl TestCluster {
         let (simulated_nodes, token) = (simulated_nodes(&settings, families).unwrap(), stop.clone());
         tokio::spawn(async move { run(&kubelets, simulated_nodes, None, token.cancelled()).await.unwrap() });
         let (loss_client, token) = (Local::new(Arc::clone(&api), "node-loss"), stop.clone());
-        let times = Times { quarantine: SignedDuration::ZERO };
-        tokio::spawn(async move { watch_over(&loss_client, times, token.cancelled()).await.unwrap() });
+        let times = Delays { quarantine: SignedDuration::ZERO };
+        tokio::spawn(async move { monitor_nodes(&loss_client, times, token.cancelled()).await.unwrap() });
         let controllers = Local::new(Arc::clone(&api), "workloads");
         let token = stop.clone();
         tokio::spawn(async move { workloads::run(&controllers, token.cancelled()).await.unwrap() });

@@ -6,9 +6,9 @@
 
 mod claims;
 mod direct;
-pub mod replicas;
-pub mod rollout;
+pub(crate) mod replicas;
+pub(crate) mod rollout;
 mod runner;
 mod template;
 
-pub use runner::run;
+pub(crate) use runner::run;

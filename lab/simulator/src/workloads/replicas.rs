@@ -9,18 +9,18 @@ use crate::registry::object::meta;
 
 /// The actions for a ReplicaSet.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The number of pods to create.
-    pub create: usize,
+    pub(crate) create: usize,
     /// Names of pods to delete.
-    pub delete: Vec<String>,
+    pub(crate) delete: Vec<String>,
     /// The status to report.
-    pub status: Value,
+    pub(crate) status: Value,
 }
 
 /// Compares a ReplicaSet with the pods that it owns. `sibling_pods` has the pods of the other ReplicaSets in its Deployment. A
 /// scale-down prefers to delete pods from crowded nodes, and the sibling pods count toward how crowded a node is.
-pub fn plan(set: &Value, pods: &[Value], sibling_pods: &[Value]) -> Plan {
+pub(crate) fn plan(set: &Value, pods: &[Value], sibling_pods: &[Value]) -> Plan {
     let active_pods: Vec<&Value> = pods.iter().filter(|pod| is_active(pod)).collect();
     let deleting = !meta(set, "deletionTimestamp").is_empty();
     let desired_replicas = desired_replicas(set);
@@ -31,7 +31,7 @@ pub fn plan(set: &Value, pods: &[Value], sibling_pods: &[Value]) -> Plan {
 }
 
 /// Returns whether the ReplicaSet has more active pods than desired.
-pub fn is_too_large(set: &Value, pods: &[Value]) -> bool {
+pub(crate) fn is_too_large(set: &Value, pods: &[Value]) -> bool {
     pods.iter().filter(|pod| is_active(pod)).count() > desired_replicas(set)
 }
 
@@ -107,7 +107,7 @@ fn status(set: &Value, active_pods: &[&Value]) -> Value {
 }
 
 /// Returns a new pod from a ReplicaSet's template.
-pub fn pod(set: &Value) -> Value {
+pub(crate) fn pod(set: &Value) -> Value {
     let mut metadata = json!({});
     for field in ["labels", "annotations"] {
         if let Some(map) =

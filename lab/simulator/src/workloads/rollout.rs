@@ -13,25 +13,25 @@ use crate::registry::object::meta;
 pub(super) const COLLISIONS: &str = "/status/collisionCount";
 
 /// The annotation with the revision of a template.
-pub const REVISION: &str = "deployment.kubernetes.io/revision";
+pub(crate) const REVISION: &str = "deployment.kubernetes.io/revision";
 
 /// The actions for a Deployment.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// A ReplicaSet to create.
-    pub create: Option<Value>,
+    pub(crate) create: Option<Value>,
     /// New sizes of ReplicaSets, by name.
-    pub resize: Vec<(String, i64)>,
+    pub(crate) resize: Vec<(String, i64)>,
     /// The names of the ReplicaSets to delete, because they exceed the history limit.
-    pub delete: Vec<String>,
+    pub(crate) delete: Vec<String>,
     /// The revision to record on the Deployment and on its current ReplicaSet, and that ReplicaSet's name if it already exists.
-    pub revision: Option<(i64, Option<String>)>,
+    pub(crate) revision: Option<(i64, Option<String>)>,
     /// The status to report.
-    pub status: Value,
+    pub(crate) status: Value,
 }
 
 /// Compares a Deployment with the ReplicaSets it owns.
-pub fn plan(deployment: &Value, sets: &[Value], now: &str) -> Plan {
+pub(crate) fn plan(deployment: &Value, sets: &[Value], now: &str) -> Plan {
     let pod_template = deployment.pointer("/spec/template").unwrap_or(&Value::Null);
     let hash = template::hash(pod_template, number(deployment, COLLISIONS));
     let current = current_replica_set(sets, pod_template);

@@ -29,7 +29,7 @@ const MAX_REPLICAS: u64 = 30_000;
 ///
 /// # Errors
 /// Fails if the API server does not serve the kinds that the controllers need.
-pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), ApiError> {
+pub(crate) async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), ApiError> {
     let mut stop = pin!(stop);
     let runner = Runner { local };
     loop {

@@ -77,23 +77,22 @@ fn a_slow_disk_does_not_block_readers() {
     }
     let dry_run = std::thread::spawn({
         let store = store.clone();
-        move || store.try_dry_run(|tx| tx.put(PODS, pod("d", "r", 1)).map(drop))
+        move || store.dry_run(|tx| tx.put(PODS, pod("d", "r", 1)).map(drop))
     });
     let second_write = store.write(|tx| tx.put(PODS, pod("d", "r", 1)));
     assert!(matches!(dry_run.join().unwrap(), Err(WriteError::Storage(StoreError::Slow))));
     assert!(matches!(second_write, Err(WriteError::Storage(StoreError::Slow))));
     assert_eq!(snapshot(&store), before, "reads must not see the uncommitted write");
-    assert!(store.trouble().unwrap().contains("waiting for a disk write"), "{:?}", store.trouble());
+    assert!(store.failure().unwrap().contains("waiting for a disk write"), "{:?}", store.failure());
     drop(gate_guard);
     assert!(blocked_write.join().unwrap());
-    assert_eq!(store.trouble(), None);
+    assert_eq!(store.failure(), None);
 }
 
 #[tokio::test]
 async fn a_write_that_the_disk_rejects_has_no_effect() {
     let disk_state = Arc::new(FakeDiskState::default());
     let store = store_on(&disk_state);
-    let mut failure_cause = store.watch_trouble();
     store.write(|tx| tx.put(PODS, pod("d", "p", 1))).unwrap();
     let before = snapshot(&store);
     let mut watch = store.watch(PODS, 2).unwrap();
@@ -110,15 +109,16 @@ async fn a_write_that_the_disk_rejects_has_no_effect() {
     assert!(poll!(&mut next_batch).is_pending());
 
     // While the disk is full, the store reports the problem and rejects writes immediately. Reads continue.
-    assert!(store.trouble().unwrap().contains("no space left"), "{:?}", store.trouble());
+    assert!(store.failure().unwrap().contains("no space left"), "{:?}", store.failure());
     let retried = store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
     assert!(matches!(retried, Err(WriteError::Storage(_))));
     assert_eq!(snapshot(&store), before);
 
     // Once the disk has space again, the store recovers by itself. The disk then holds exactly the acknowledged writes.
     disk_state.full.store(false, Ordering::SeqCst);
-    failure_cause.wait_for(Option::is_none).await.unwrap();
-    assert_eq!(store.trouble(), None);
+    while store.failure().is_some() {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
     assert_eq!(*disk_state.recovered.lock(), ["d/p"]);
     store.write(|tx| tx.put(PODS, pod("d", "q", 1))).unwrap();
     assert_eq!(next_batch.await.unwrap()[0].revision, 3);

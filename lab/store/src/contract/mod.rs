@@ -99,7 +99,13 @@ struct Snapshot {
     oldest: Vec<u64>,
 }
 
+/// Returns the oldest revision from which a watch of the resource can start.
+fn oldest_revision(store: &Store<RevisionIndex>, resource: ResourceId) -> u64 {
+    store.watch(resource, 0).err().map_or(0, |gone| gone.oldest)
+}
+
 fn snapshot(store: &Store<RevisionIndex>) -> Snapshot {
+    let oldest = vec![oldest_revision(store, PODS), oldest_revision(store, NODES)];
     store.read(|view| Snapshot {
         revision: view.revision(),
         objects: [PODS, NODES]
@@ -113,7 +119,7 @@ fn snapshot(store: &Store<RevisionIndex>) -> Snapshot {
             .collect(),
         indexed: view.index().objects.clone(),
         stats: vec![view.stats(PODS), view.stats(NODES)],
-        oldest: vec![view.oldest_revision(PODS), view.oldest_revision(NODES)],
+        oldest,
     })
 }
 

@@ -32,9 +32,8 @@ fn list_returns_objects_in_key_order_and_resumes_after_a_key(
     assert_eq!(list(Some("kube"), Some(("a", "a"))), all[2..]);
     assert_eq!(list(Some("a"), Some(("kube", "a"))), [""; 0]);
     assert_eq!(list(Some("missing"), None), [""; 0]);
-    let counts =
-        fixture.store.read(|view| (view.count(PODS), view.count_in(PODS, "kube"), view.count(NODES)));
-    assert_eq!(counts, (5, 3, 0));
+    let counts = fixture.store.read(|view| (view.stats(PODS).objects, view.stats(NODES).objects));
+    assert_eq!(counts, (5, 0));
 }
 
 #[rstest]
@@ -56,22 +55,6 @@ fn put_sets_the_resource_version_and_keeps_the_creation_revision(
     assert_eq!(snapshot(&fixture.store).objects, before);
     let stored = fixture.store.read(|view| view.get(PODS, "d", "p").cloned()).unwrap();
     assert_eq!(*stored.labels, [("app".into(), "a".into())]);
-}
-
-#[rstest]
-#[case(pod("d", "p", 1), true)]
-#[case(pod("d", "p", 2), false)]
-#[case(json!({"kind": "Pod", "metadata": {"namespace": "d", "name": "p"}}), false)]
-#[case(json!({"metadata": 1}), false)]
-#[case(json!(null), false)]
-fn a_put_that_changes_nothing_is_detected(#[case] mut candidate: Value, #[case] same: bool) {
-    let stored = Fixture::new(Backing::Memory).put(PODS, pod("d", "p", 1));
-    assert_eq!(stored.is_same_but_version(&mut candidate), same);
-    let mut parsed = stored.parse().unwrap();
-    parsed["metadata"]["resourceVersion"] = "7".into();
-    assert!(stored.is_same_but_version(&mut parsed));
-    parsed["zz"] = json!({});
-    assert!(!stored.is_same_but_version(&mut parsed));
 }
 
 #[rstest]
@@ -124,7 +107,7 @@ fn an_aborted_transaction_changes_nothing(#[values(Backing::Memory, Backing::Dis
     });
     assert!(matches!(rejected, Err(WriteError::Aborted("no"))));
     assert_eq!(snapshot(&fixture.store), before);
-    assert_eq!(fixture.store.dry_run(|tx| tx.put(PODS, pod("d", "r", 1)).unwrap().revision), 4);
+    assert_eq!(fixture.store.dry_run(|tx| tx.put(PODS, pod("d", "r", 1))).unwrap().revision, 4);
     fixture.store.write(|_| Ok::<_, ObjectError>(())).unwrap();
     assert_eq!(snapshot(&fixture.store), before);
     fixture.restart();

@@ -123,7 +123,7 @@ fn the_log_is_bounded_in_bytes() {
     }
     let stats = fixture.store.read(|view| view.stats(PODS));
     assert_eq!((stats.events, stats.objects), (3, 1));
-    assert_eq!(fixture.store.read(|view| view.oldest_revision(PODS)), 48);
+    assert_eq!(oldest_revision(&fixture.store, PODS), 48);
 }
 
 /// Writers create, update and delete concurrently. Every watcher ends up with exactly the stored state, whichever revision it starts at.

@@ -216,7 +216,7 @@ fn objects_of_a_resource_that_is_not_served_are_kept() {
     assert!(matches!(error, StoreError::UnknownResource { resource, .. } if resource == "pods"));
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
     let with_pods = StoreOptions::in_memory(["services", "pods"]).with_data_dir(directory.path());
-    assert_eq!(Store::open(&with_pods, NoIndex).unwrap().read(|view| view.count(ResourceId(1))), 3);
+    assert_eq!(Store::open(&with_pods, NoIndex).unwrap().read(|view| view.stats(ResourceId(1)).objects), 3);
 }
 
 #[rstest]

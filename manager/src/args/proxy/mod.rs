@@ -9,12 +9,12 @@ use std::{
 
 use clap::{Arg, ArgAction, Args, ValueEnum, builder::BoolishValueParser};
 use ipnet::{IpNet, Ipv4Net};
-use service_controllers::controller::Controller;
+use service_controllers_runtime::controller::Controller;
 
 pub(crate) use table::ProxyFlag;
 
 use super::{GoDuration, LoggingArgs};
-use crate::levels::Level;
+use service_telemetry::levels::Level;
 
 pub(crate) const HEALTH_PORT: u16 = 10256;
 pub(crate) const METRICS_PORT: u16 = 10249;
@@ -37,13 +37,13 @@ fn cidr(text: &str) -> Result<IpNet, ipnet::AddrParseError> {
 
 /// Makes `--vmodule` accept any value, because kube-proxy's values name Go source files. The proxy only notes that the flag was given.
 fn any_vmodule(arg: Arg) -> Arg {
-    let placeholder = Level::new(Controller::ALL[0].into(), 0);
+    let placeholder = Level::new(Controller::UPSTREAM[0], 0);
     arg.value_name("LIST").help("Has no effect").value_parser(move |_: &str| Ok::<_, String>(placeholder))
 }
 
 /// Flags of `proxy`. A flag that is not set takes its value from the file in `--config`, or else its default.
-#[derive(Debug, Clone, PartialEq, Args)]
-#[command(args = table::definitions(), args_override_self = true, mut_arg("vmodule", any_vmodule))]
+#[derive(Debug, Args)]
+#[command(args_override_self = true, mut_arg("vmodule", any_vmodule))]
 pub struct ProxyArgs {
     /// Path to a KubeProxyConfiguration; flags override its settings. If the file changes and passes the --preflight checks, the proxy
     /// exits so that it can be restarted.
@@ -63,10 +63,12 @@ pub struct ProxyArgs {
     pub running: RunningArgs,
     /// One-off actions.
     #[command(flatten)]
-    pub instead: InsteadArgs,
+    pub one_off: OneOffArgs,
     /// Logging.
     #[command(flatten)]
     pub logging: LoggingArgs,
+    #[command(flatten)]
+    pub(crate) table: table::TableArgs,
 }
 
 /// Flags that affect the packet rules.
@@ -75,29 +77,29 @@ pub struct ProxyArgs {
 pub struct RuleArgs {
     /// Pod CIDRs of the cluster; traffic to a cluster IP from other sources is masqueraded.
     #[arg(long, env = "SCM_CLUSTER_CIDR", value_parser = cidr, value_name = "CIDRS", value_delimiter = ',')]
-    pub cluster_cidr: Vec<IpNet>,
+    pub(crate) cluster_cidr: Vec<IpNet>,
     /// How to recognize traffic from local pods.
     #[arg(long, env = "SCM_DETECT_LOCAL_MODE", value_name = "MODE")]
-    pub detect_local_mode: Option<DetectLocalMode>,
+    pub(crate) detect_local_mode: Option<DetectLocalMode>,
     /// Name of the pod bridge, for --detect-local-mode=BridgeInterface.
     #[arg(long, env = "SCM_POD_BRIDGE_INTERFACE", value_name = "NAME")]
-    pub pod_bridge_interface: Option<String>,
+    pub(crate) pod_bridge_interface: Option<String>,
     /// Name prefix of pod interfaces, for --detect-local-mode=InterfaceNamePrefix.
     #[arg(long, env = "SCM_POD_INTERFACE_NAME_PREFIX", value_name = "PREFIX")]
-    pub pod_interface_name_prefix: Option<String>,
+    pub(crate) pod_interface_name_prefix: Option<String>,
     /// Addresses that serve node ports: CIDRs, `primary`, `localhost` and `all`; defaults to `primary` in mode nftables, otherwise `all`.
     #[arg(long, env = "SCM_NODEPORT_ADDRESSES", value_name = "CIDRS", value_delimiter = ',')]
-    pub nodeport_addresses: Vec<String>,
+    pub(crate) nodeport_addresses: Vec<String>,
     /// Masquerade all traffic to cluster IPs.
     #[arg(long, env = "SCM_MASQUERADE_ALL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set, value_name = "BOOL", value_parser = BoolishValueParser::new())]
-    pub masquerade_all: Option<bool>,
+    pub(crate) masquerade_all: Option<bool>,
     /// The fwmark bit that marks packets for masquerading (default 14).
     #[arg(long, env = "SCM_MASQUERADE_BIT", value_name = "BIT", value_parser = clap::value_parser!(u8).range(0..=31))]
-    pub masquerade_bit: Option<u8>,
+    pub(crate) masquerade_bit: Option<u8>,
     /// Serve only Services whose label service.kubernetes.io/service-proxy-name has this value. Use it to run a second proxy alongside the
     /// node's main one.
     #[arg(long, env = "SCM_SERVICE_PROXY_NAME", value_name = "NAME")]
-    pub service_proxy_name: Option<String>,
+    pub(crate) service_proxy_name: Option<String>,
 }
 
 /// Listen addresses and sync intervals.
@@ -106,25 +108,25 @@ pub struct RuleArgs {
 pub struct RunningArgs {
     /// Address of /healthz, /livez and /readyz; empty disables them (default 0.0.0.0:10256).
     #[arg(long, env = "SCM_HEALTHZ_BIND_ADDRESS", value_parser = |text: &str| listen_address(text, HEALTH_PORT), value_name = "ADDRESS")]
-    pub healthz_bind_address: Option<SocketAddr>,
+    pub(crate) healthz_bind_address: Option<SocketAddr>,
     /// Address of /metrics; empty disables it (default 127.0.0.1:10249).
     #[arg(long, env = "SCM_METRICS_BIND_ADDRESS", value_parser = |text: &str| listen_address(text, METRICS_PORT), value_name = "ADDRESS")]
-    pub metrics_bind_address: Option<SocketAddr>,
+    pub(crate) metrics_bind_address: Option<SocketAddr>,
     /// Exit if the health or metrics address cannot be bound, instead of retrying.
     #[arg(long, env = "SCM_BIND_ADDRESS_HARD_FAIL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set, value_name = "BOOL", value_parser = BoolishValueParser::new())]
-    pub bind_address_hard_fail: Option<bool>,
+    pub(crate) bind_address_hard_fail: Option<bool>,
     /// Interval for detecting external rule changes and retrying failed updates (default 30s).
     #[arg(long, env = "SCM_SYNC_PERIOD", value_name = "DURATION")]
-    pub sync_period: Option<GoDuration>,
+    pub(crate) sync_period: Option<GoDuration>,
     /// Minimum interval between syncs (default 0s).
     #[arg(long, env = "SCM_MIN_SYNC_PERIOD", value_name = "DURATION")]
-    pub min_sync_period: Option<GoDuration>,
+    pub(crate) min_sync_period: Option<GoDuration>,
 }
 
 /// One-off actions, which the command performs instead of running the proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "One-off actions")]
-pub struct InsteadArgs {
+pub struct OneOffArgs {
     /// Remove the nftables, iptables and IPVS rules of this proxy and of kube-proxy, and exit.
     #[arg(long, env = "SCM_CLEANUP", conflicts_with = "dry_run", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set, value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub cleanup: bool,
@@ -155,7 +157,7 @@ pub struct InsteadArgs {
 
 /// How to recognize traffic from this node's pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum DetectLocalMode {
+pub(crate) enum DetectLocalMode {
     /// By a source address in --cluster-cidr.
     #[value(name = "ClusterCIDR")]
     ClusterCidr,

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 /// A flag's name, its value name, the configuration field that it overrides (or an empty string), and its help text.
 ///
@@ -83,7 +83,7 @@ fn rows() -> impl Iterator<Item = (&'static str, Row)> {
     GROUPS.into_iter().flat_map(|(heading, rows)| rows.iter().map(move |row| (heading, *row)))
 }
 
-pub(super) fn definitions() -> impl Iterator<Item = Arg> {
+fn definitions() -> impl Iterator<Item = Arg> {
     static VARIABLES: LazyLock<Vec<String>> = LazyLock::new(|| {
         rows().map(|(_, (name, ..))| format!("SCM_{}", name.to_uppercase().replace('-', "_"))).collect()
     });
@@ -104,6 +104,33 @@ pub(super) fn definitions() -> impl Iterator<Item = Arg> {
     })
 }
 
+/// The table's flags that appear on the command line.
+#[derive(Debug)]
+pub(crate) struct TableArgs(pub(crate) Vec<ProxyFlag>);
+
+impl Args for TableArgs {
+    fn augment_args(command: Command) -> Command {
+        command.args(definitions())
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for TableArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = rows().filter_map(|(_, (name, _, field, _))| {
+            Some(ProxyFlag { name, field, value: matches.get_one::<String>(name)?.clone() })
+        });
+        Ok(Self(given.collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|given| *self = given)
+    }
+}
+
 /// A flag that was given on the command line, with its value.
 #[derive(Debug, Clone)]
 pub(crate) struct ProxyFlag {
@@ -114,16 +141,6 @@ pub(crate) struct ProxyFlag {
 }
 
 impl ProxyFlag {
-    /// Returns the table's flags that appear on a command line. The result is empty unless the command is `proxy`.
-    pub(crate) fn given(matches: &ArgMatches) -> Vec<Self> {
-        let Some(matches) = matches.subcommand_matches("proxy") else { return Vec::new() };
-        rows()
-            .filter_map(|(_, (name, _, field, _))| {
-                Some(Self { name, field, value: matches.get_one::<String>(name)?.clone() })
-            })
-            .collect()
-    }
-
     /// The configuration fields that have a flag in the table.
     pub(crate) fn fields() -> impl Iterator<Item = &'static str> {
         rows().map(|(_, (_, _, field, _))| field)

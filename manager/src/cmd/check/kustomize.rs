@@ -26,9 +26,9 @@ pub(crate) enum KustomizeError {
 
 #[derive(Default)]
 pub(super) struct Kustomizations {
-    pub all: Vec<Kustomization>,
+    pub(crate) all: Vec<Kustomization>,
     /// The kustomizations that are not a base of another kustomization.
-    pub top_level: Vec<Kustomization>,
+    pub(crate) top_level: Vec<Kustomization>,
 }
 
 impl Kustomizations {
@@ -52,7 +52,7 @@ pub(super) fn find(
 ) -> Result<Kustomizations, KustomizeError> {
     let mut found = Kustomizations::default();
     for root in &args.kustomize {
-        let all = source::all_kustomizations(root, is_excluded)
+        let all = source::kustomizations(root, is_excluded)
             .map_err(|error| KustomizeError::Search(printable_path(root), error))?;
         let top_level = source::top_level(&all);
         // If -f is given too, kustomizations are optional, so the same command works for every repository.

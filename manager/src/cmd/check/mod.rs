@@ -1,4 +1,4 @@
-//! `check`: reads a cluster or files, and prints the findings of `service_controllers::check`.
+//! `check`: reads a cluster or files, and prints the findings of `service_controllers_diagnostics::check`.
 
 mod kustomize;
 mod sarif;
@@ -7,28 +7,25 @@ pub(super) mod text;
 
 use jiff::Timestamp;
 use kube::Client;
-use service_controllers::check::{CheckReport, Scope, check};
-use service_controllers::explain::report::Severity;
-use service_controllers::explain::{Kind, Settings};
-use service_controllers::input::Input;
-use service_controllers::words::counted;
+use service_controllers_diagnostics::check::{CheckReport, Scope, check};
+use service_controllers_diagnostics::explain::report::Severity;
+use service_controllers_diagnostics::explain::{Kind, Settings};
+use service_controllers_diagnostics::input::Input;
+use service_controllers_diagnostics::words::counted;
 
 use self::kustomize::KustomizeError;
 use self::sources::Sources;
 use super::explain::load;
-use crate::args::{CheckArgs, CheckFormat, ExplainFormat};
-use crate::cluster::{self, ClusterError, Watched};
+use crate::args::{CheckArgs, CheckFormat, OutputFormat};
+use crate::cluster::{self, ClientHooks, ClusterError};
 use crate::objects::dump::DumpError;
 use crate::objects::live::FetchError;
 use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
-use crate::trace::{self, TraceError};
 
 /// Why the check could not run, or is incomplete.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckError {
-    #[error(transparent)]
-    Trace(#[from] TraceError),
     #[error("{}", cluster::with_next_step(.0))]
     Cluster(#[from] ClusterError),
     #[error(transparent)]
@@ -53,9 +50,8 @@ pub(crate) enum CheckError {
 
 /// Prints the findings and returns whether the check passed.
 pub(crate) async fn run(args: &CheckArgs) -> Result<bool, CheckError> {
-    trace::start(&args.logging, true, None)?;
     let client = if args.from_server || !args.has_manifests() {
-        Some(cluster::connect_as_kubectl(&args.place, Watched::default()).await?)
+        Some(cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?)
     } else {
         None
     };
@@ -171,10 +167,10 @@ impl Run<'_> {
         if outcome.is_ok() || !report.findings.is_empty() || !report.unread.is_empty() {
             to_stdout(&match args.output {
                 CheckFormat::Text => text::report(report, &self.describe_scope(), Paint::of(args.color)),
-                CheckFormat::Json => format_output(ExplainFormat::Json, report, String::new),
-                CheckFormat::Yaml => format_output(ExplainFormat::Yaml, report, String::new),
+                CheckFormat::Json => format_output(OutputFormat::Json, report, String::new),
+                CheckFormat::Yaml => format_output(OutputFormat::Yaml, report, String::new),
                 CheckFormat::Sarif => format_output(
-                    ExplainFormat::Json,
+                    OutputFormat::Json,
                     &sarif::log(report, outcome.is_ok() && report.unread.is_empty()),
                     String::new,
                 ),

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use service_controllers::check::{CheckReport, Diagnostic};
-use service_controllers::explain::report::Severity;
+use service_controllers_diagnostics::check::{CheckReport, Diagnostic};
+use service_controllers_diagnostics::explain::report::Severity;
 
 use super::text::{gaps, object_name};
 

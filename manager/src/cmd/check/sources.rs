@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
 use service_client::source::{self, Item, Kustomization, Options, OwnedItem, Sink, UnreadCause};
-use service_controllers::explain::{Kind, Snapshot, Subject};
-use service_controllers::input::{Input, Layout, Set};
+use service_controllers_diagnostics::explain::{Kind, Snapshot, Subject};
+use service_controllers_diagnostics::input::{Input, Layout, Set};
 
 use super::CheckError;
 use super::kustomize::{self, KustomizeError, printable_path};
@@ -16,11 +16,11 @@ use crate::progress::Progress;
 
 /// A path that was not checked.
 pub(super) struct Unread {
-    pub file: String,
-    pub line: Option<usize>,
-    pub message: String,
+    pub(crate) file: String,
+    pub(crate) line: Option<usize>,
+    pub(crate) message: String,
     /// Whether the unread path fails the run. This is false for a Helm chart, because `-f` can never read charts.
-    pub is_failure: bool,
+    pub(crate) is_failure: bool,
     /// Whether the path was skipped because no kustomization uses it. Its objects would not be deployed, so the input is still complete.
     is_unused: bool,
 }
@@ -44,7 +44,7 @@ pub(super) struct Sources<'a> {
     objects: Vec<OwnedItem>,
     /// The files of the kustomizations that were rendered.
     rendered: HashSet<String>,
-    pub unread: Vec<Unread>,
+    pub(crate) unread: Vec<Unread>,
 }
 
 impl<'a> Sources<'a> {
@@ -107,16 +107,16 @@ impl<'a> Sources<'a> {
                 if !self.args.from_server {
                     load::record_covered_kinds(&mut input, &Summary::default());
                     // Treat the list of Services as complete even if it is empty, so that routes to missing Services are reported.
-                    input.snapshot().know(Kind::Service);
+                    input.snapshot().mark_known(Kind::Service);
                 }
                 input
             }
         };
         if let Some(unread) = self.unread.iter().find(|unread| !unread.is_unused) {
-            input.miss_path(&unread.file);
+            input.mark_path_unread(&unread.file);
         }
         for damaged in self.unread.iter().filter(|unread| unread.line.is_some()) {
-            input.miss_manifest(&damaged.file);
+            input.mark_manifest_unparsable(&damaged.file);
         }
         input
     }

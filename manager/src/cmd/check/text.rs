@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
 
 use service_client::source::printable;
-use service_controllers::check::{CheckReport, Diagnostic};
-use service_controllers::explain::report::{Severity, Unknown};
-use service_controllers::words::counted;
+use service_controllers_diagnostics::check::{CheckReport, Diagnostic};
+use service_controllers_diagnostics::explain::report::{Severity, Unknown};
+use service_controllers_diagnostics::words::counted;
 
 use crate::paint::{Paint, Style};
 

@@ -2,8 +2,7 @@
 //!
 //! Each kind is listed once, and only in one namespace if possible. A kind that the user may not list is recorded as unknown.
 //!
-//! The objects are collected in an `Input`, which contains a `Snapshot`. On these two types, a `know` method records that a kind was read,
-//! and a `miss` method records that something could not be read or was not found. The subject is the object or set of objects to explain.
+//! The objects are collected in an `Input`, which contains a `Snapshot`. The subject is the object or set of objects to explain.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -12,8 +11,8 @@ use futures::future::{join_all, try_join_all};
 use kube::Client;
 use parking_lot::Mutex;
 use service_client::source::{self, Query};
-use service_controllers::explain::{Kind, Snapshot, Subject, pools, range};
-use service_controllers::input::{Input, Object};
+use service_controllers_diagnostics::explain::{Kind, Snapshot, Subject, pools, range};
+use service_controllers_diagnostics::input::{Input, Object};
 
 use crate::objects::Item;
 use crate::objects::dump::{self, DumpError, Summary};
@@ -111,9 +110,9 @@ pub(in crate::cmd) fn record_covered_kinds(input: &mut Input, summary: &Summary)
         // Even an empty list in a dump covers its kind, because it shows that the cluster has no such objects. A manifest does not cover
         // its kind, because it gives no information about the cluster.
         if summary.has(kind.group(), kind.name()) && !input.has_manifest(kind) {
-            input.snapshot().know(kind);
+            input.snapshot().mark_known(kind);
         } else if is_relevant(input.snapshot().subject(), kind) {
-            input.snapshot().miss(kind, format!("the input has no {}", kind.resource()));
+            input.snapshot().mark_missing(kind, format!("the input has no {}", kind.resource()));
         }
     }
 }
@@ -136,6 +135,7 @@ fn is_relevant(subject: &Subject, kind: Kind) -> bool {
         Subject::Cidr(_) => {
             matches!(kind, Kind::Service | Kind::Node | Kind::IpAddress | Kind::ServiceCidr | Kind::Event)
         }
+        Subject::Range { .. } => range::USAGE_KINDS.contains(&kind),
         Subject::All => kind != Kind::Event,
     }
 }
@@ -146,11 +146,14 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     input.snapshot().keep_service_details();
     let loader = Loader::new(client, &mut input);
     loader.load(initial_requests(&subject)).await?;
-    if !matches!(subject, Subject::Address(_) | Subject::NodePort(_) | Subject::Cidr(_)) {
+    if !matches!(
+        subject,
+        Subject::Address(_) | Subject::NodePort(_) | Subject::Cidr(_) | Subject::Range { .. }
+    ) {
         loader.load_node_events().await;
     }
     if matches!(subject, Subject::Address(_)) {
-        use service_controllers::keys::{MANAGED_BY, SLICE_MANAGER};
+        use service_client::keys::{MANAGED_BY, SLICE_MANAGER};
         // The EndpointSlice controller's slices are skipped, because they list only pods, and the matching pods are already loaded.
         let custom_slices = format!("{MANAGED_BY}!={SLICE_MANAGER}");
         loader
@@ -177,7 +180,7 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
             && let Ok(Fetched::Whole) =
                 loader.fetch(&ObjectRequest::all(Kind::Service, Some(namespace))).await
         {
-            loader.target.lock().input().snapshot().know_other_services();
+            loader.target.lock().input().snapshot().mark_other_services_known();
         }
         let (required, optional) = loader.with_indexed_snapshot(follow_up_requests);
         loader.load(required).await?;
@@ -191,15 +194,6 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
         }
     }
     drop(loader);
-    Ok(input)
-}
-
-/// Loads the objects from which the usage of ranges and pools is counted.
-pub(super) async fn usage_from_server(client: &Client) -> Result<Input, FetchError> {
-    let mut input = Input::new(Snapshot::of_server(Subject::All), "default");
-    Loader::new(client, &mut input)
-        .load(range::USAGE_KINDS.map(|kind| ObjectRequest::all(kind, None)).into())
-        .await?;
     Ok(input)
 }
 
@@ -241,7 +235,7 @@ pub(in crate::cmd) async fn context_of_manifests(
     loader.load_node_events().await;
     loader.load_pools().await;
     if let Fetched::Refused(reason) = loader.fetch(&ObjectRequest::all(Kind::Service, None)).await? {
-        loader.target.lock().input().miss_related("Services of other namespaces", reason);
+        loader.target.lock().input().mark_related_missing("Services of other namespaces", reason);
     }
     if loader.target.lock().input().snapshot().has_policy_manifests() {
         // If the Namespaces' labels cannot be read, the report states that pool membership was not checked.
@@ -289,10 +283,10 @@ impl<'a> Loader<'a> {
         let snapshot = target.input().snapshot();
         for (query, fetched) in queries.iter().zip(results) {
             match fetched {
-                Fetched::Whole => snapshot.know(query.kind),
-                Fetched::NotFound if query.is_one() => snapshot.know(query.kind),
-                Fetched::NotFound => snapshot.miss(query.kind, Snapshot::NOT_SERVED),
-                Fetched::Refused(reason) => snapshot.miss(query.kind, reason),
+                Fetched::Whole => snapshot.mark_known(query.kind),
+                Fetched::NotFound if query.is_one() => snapshot.mark_known(query.kind),
+                Fetched::NotFound => snapshot.mark_missing(query.kind, Snapshot::NOT_SERVED),
+                Fetched::Refused(reason) => snapshot.mark_missing(query.kind, reason),
             }
         }
         Ok(())
@@ -328,7 +322,7 @@ impl<'a> Loader<'a> {
             {
                 Ok(Fetched::Whole | Fetched::NotFound) => {}
                 Ok(Fetched::Refused(_)) if !self.serves(group).await => {}
-                _ => self.target.lock().input().miss_pools(),
+                _ => self.target.lock().input().mark_pools_incomplete(),
             }
         });
         join_all(requests).await;
@@ -350,7 +344,7 @@ impl<'a> Loader<'a> {
         })
         .await;
         if matches!(fetched, Ok(Fetched::Whole)) && !exists {
-            self.target.lock().input().miss_announcers();
+            self.target.lock().input().mark_announcers_absent();
         }
     }
 
@@ -382,7 +376,7 @@ impl<'a> Loader<'a> {
                 Err(error) if is_extension => error.to_string(),
                 other => return other.map(drop),
             };
-            self.target.lock().input().miss_related(kind, reason);
+            self.target.lock().input().mark_related_missing(kind, reason);
             Ok(())
         });
         try_join_all(requests).await?;
@@ -437,7 +431,7 @@ fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
     match subject {
         Subject::Service { namespace, name } => {
             let in_namespace = Some(namespace.as_str());
-            let label = format!("{}={name}", service_controllers::keys::SERVICE_NAME);
+            let label = format!("{}={name}", service_client::keys::SERVICE_NAME);
             let mut queries = vec![
                 ObjectRequest::one(Kind::Service, in_namespace, name),
                 ObjectRequest::all(Kind::Pod, in_namespace),
@@ -513,6 +507,7 @@ fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
             ObjectRequest::all(Kind::Event, None)
                 .selected("fieldSelector", &events_about("ServiceCIDR", name)),
         ],
+        Subject::Range { .. } => range::USAGE_KINDS.map(|kind| ObjectRequest::all(kind, None)).into(),
         Subject::All => [cluster_scoped_requests(), namespaced_requests(None)].concat(),
     }
 }
@@ -554,7 +549,7 @@ mod tests {
     use http::{Request, Response};
     use kube::client::Body;
     use serde_json::{Value, json};
-    use service_controllers::explain::{Settings, service};
+    use service_controllers_diagnostics::explain::{Settings, service};
     use tower::service_fn;
 
     use super::*;
@@ -644,6 +639,9 @@ mod tests {
     #[tokio::test]
     async fn similar_names_are_loaded_for_a_missing_service() {
         let snapshot = from_server(&client(&RequestLog::default()), subject("wbe")).await.unwrap().finish(0);
-        assert_eq!(service_controllers::explain::near_names(&snapshot, snapshot.subject()), ["web"]);
+        assert_eq!(
+            service_controllers_diagnostics::explain::near_names(&snapshot, snapshot.subject()),
+            ["web"]
+        );
     }
 }

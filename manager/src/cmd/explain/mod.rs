@@ -1,19 +1,18 @@
-//! `explain`: reads objects from a cluster or from files, passes them to `service_controllers::explain`, and prints the explanation.
+//! `explain`: reads objects from a cluster or from files, passes them to `service_controllers_diagnostics::explain`, and prints the explanation.
 //!
 //! The subject is the object or set of objects that the user asks about.
 
 pub(super) mod load;
-mod range;
 mod text;
 mod web;
 
 use serde::Serialize;
-use service_controllers::explain::{self, Kind, Settings, Snapshot, Subject};
+use service_controllers_diagnostics::explain::{self, Kind, Settings, Snapshot, Subject};
 
 pub(crate) use self::web::ClusterExplainer;
 use super::CommandError;
-use crate::args::{ExplainArgs, ExplainFlags, ExplainFormat, SubjectError};
-use crate::cluster::{self, Watched};
+use crate::args::{ExplainArgs, OutputFormat, SubjectError};
+use crate::cluster::{self, ClientHooks};
 use crate::objects::dump::DumpError;
 use crate::objects::live::{FetchError, ObjectRequest, fetch};
 use crate::output::{format_output, to_stdout};
@@ -21,7 +20,7 @@ use crate::paint::Paint;
 
 /// Why `explain` failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ExplainError {
+pub(crate) enum ExplainError {
     /// The arguments do not name a subject.
     #[error(transparent)]
     Subject(#[from] SubjectError),
@@ -69,15 +68,9 @@ fn suggestion(object: &str, similar_names: &[String]) -> String {
 }
 
 /// Loads the objects that the subject needs, and prints the explanation.
-pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), CommandError> {
-    if let Some((kind, name)) = range::target(&args.target)
-        && args.selector.is_none()
-        && !flags.all_namespaces
-    {
-        return range::run(&args, &flags, kind, name).await;
-    }
+pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
     let subject = |namespace: &str| {
-        if flags.all_namespaces {
+        if args.all_namespaces {
             args.all_services().then_some(Subject::All).ok_or(ExplainError::AllNamespaces)
         } else {
             Ok(args.subject(namespace)?)
@@ -87,7 +80,8 @@ pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), Co
     let mut file_snapshot = Snapshot::new(subject("default")?);
     let mut server = None;
     let mut input = if args.dump.is_empty() {
-        let client = &*server.insert(cluster::connect_as_kubectl(&args.place, Watched::default()).await?);
+        let client =
+            &*server.insert(cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?);
         load::from_server(client, subject(client.default_namespace())?).await.map_err(ExplainError::from)?
     } else {
         file_snapshot.keep_service_details();
@@ -95,8 +89,8 @@ pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), Co
             file_snapshot.subject().namespace().or(args.namespace.as_deref()).unwrap_or("default").to_owned();
         load::from_files(file_snapshot, &namespace, &args.dump).map_err(ExplainError::from)?
     };
-    input.snapshot().index.options = flags.endpoints.options();
-    input.set_node_port_range(flags.service_node_port_range);
+    input.snapshot().index.options = args.endpoints.options();
+    input.set_node_port_range(args.service_node_port_range);
     let snapshot = input.finish(jiff::Timestamp::now().as_second());
     let mut text = render(&args, &snapshot);
     if let (Err(ExplainError::NotFound { near, .. }), Some(client)) = (&mut text, &server) {
@@ -151,17 +145,17 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
     };
     Ok(match subject {
         Subject::Service { namespace, name } => {
-            let explanation = explain::of_service(snapshot, namespace, name, &settings)
+            let explanation = explain::service(snapshot, namespace, name, &settings)
                 .ok_or_else(|| not_found(Kind::Service, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::service(&explanation, can_probe, paint, show))
         }
         Subject::Pod { namespace, name } => {
-            let explanation = explain::of_pod(snapshot, namespace, name, &settings)
+            let explanation = explain::pod(snapshot, namespace, name, &settings)
                 .ok_or_else(|| not_found(Kind::Pod, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::pod(&explanation, paint, show))
         }
         Subject::Slice { namespace, name } => {
-            let explanation = explain::of_slice(snapshot, namespace, name, &settings)
+            let explanation = explain::slice(snapshot, namespace, name, &settings)
                 .ok_or_else(|| not_found(Kind::EndpointSlice, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::slice(&explanation, paint, show))
         }
@@ -186,16 +180,21 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
                 .ok_or_else(|| not_found(Kind::ServiceCidr, name.clone()))?;
             format_output(format, &explanation, || text::cidr(&explanation, paint, show))
         }
+        Subject::Range { kind, name } => {
+            let explanation = explain::range(snapshot, *kind, name, &settings)
+                .ok_or_else(|| not_found(*kind, name.clone()))?;
+            format_output(format, &explanation, || text::range(*kind, &explanation, paint, show))
+        }
         Subject::Selected { kind: Kind::Service, .. } | Subject::All => {
             let explanation =
-                explain::of_services(snapshot, &args.selector.clone().unwrap_or_default(), &settings);
+                explain::services(snapshot, &args.selector.clone().unwrap_or_default(), &settings);
             let explanation = non_empty(snapshot, Kind::Service, explanation)?;
             list(format, "ServiceExplanationList", &explanation, &|explanation| {
                 text::service(explanation, can_probe, paint, show)
             })
         }
         Subject::Selected { namespace, .. } => {
-            let explain = |name: &String| explain::of_pod(snapshot, namespace, name, &settings);
+            let explain = |name: &String| explain::pod(snapshot, namespace, name, &settings);
             let explanation =
                 non_empty(snapshot, Kind::Pod, snapshot.selected().iter().filter_map(explain).collect())?;
             list(format, "PodExplanationList", &explanation, &|explanation| {
@@ -219,7 +218,7 @@ fn non_empty<T>(snapshot: &Snapshot, kind: Kind, found: Vec<T>) -> Result<Vec<T>
 
 /// Formats several explanations: concatenated as text, or as a list object in JSON and YAML.
 fn list<T: Serialize>(
-    format: ExplainFormat,
+    format: OutputFormat,
     kind: &'static str,
     items: &[T],
     text: &dyn Fn(&T) -> String,

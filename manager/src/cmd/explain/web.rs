@@ -1,19 +1,18 @@
 //! Provides the web UI with explanations, in the same JSON that the command prints with `-o json`.
 //!
 //! Explanations are computed on blocking threads, with limited concurrency, so that they do not delay other tasks.
-//!
-//! `Later` is a boxed future, and `Refused` is an HTTP error response.
 
+use futures::future::BoxFuture;
 use http::StatusCode;
 use jiff::Timestamp;
 use kube::Client;
 use serde::Serialize;
 use serde_json::Value;
-use service_controllers::check::{Scope, check};
-use service_controllers::explain::{self, Kind, Settings, Snapshot, Subject};
-use service_controllers::input::Input;
-use service_controllers::verdict::EndpointOptions;
-use service_page::{Explainer, Later, Refused};
+use service_controllers_diagnostics::check::{Scope, check};
+use service_controllers_diagnostics::explain::{self, Kind, Settings, Snapshot, Subject};
+use service_controllers_diagnostics::input::Input;
+use service_controllers_runtime::verdict::EndpointOptions;
+use service_web_ui::{Explainer, Rejection};
 use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
 
 use super::{ExplainError, load, missing_object_error, with_certainty};
@@ -35,7 +34,7 @@ impl ClusterExplainer {
         Self { client, max_endpoints_per_slice, options, permits: Semaphore::new(MAX_CONCURRENT) }
     }
 
-    async fn respond(&self, subject: Subject) -> Result<Value, Refused> {
+    async fn respond(&self, subject: Subject) -> Result<Value, Rejection> {
         let settings = Settings {
             max_endpoints_per_slice: self.max_endpoints_per_slice,
             now: Timestamp::now().as_second(),
@@ -59,7 +58,7 @@ impl ClusterExplainer {
         match explaining.await {
             Ok(explained) => explained.map_err(|error| error_response(&error)),
             Err(error) => {
-                Err(Refused { status: StatusCode::INTERNAL_SERVER_ERROR, message: error.to_string() })
+                Err(Rejection { status: StatusCode::INTERNAL_SERVER_ERROR, message: error.to_string() })
             }
         }
     }
@@ -71,9 +70,9 @@ impl Explainer for ClusterExplainer {
         kind: &'a str,
         namespace: &'a str,
         name: &'a str,
-    ) -> Later<'a, Result<Value, Refused>> {
+    ) -> BoxFuture<'a, Result<Value, Rejection>> {
         Box::pin(async move {
-            let subject = subject(kind, namespace, name).ok_or_else(|| Refused {
+            let subject = subject(kind, namespace, name).ok_or_else(|| Rejection {
                 status: StatusCode::BAD_REQUEST,
                 message: format!("cannot explain {kind} {name:?}"),
             })?;
@@ -81,7 +80,7 @@ impl Explainer for ClusterExplainer {
         })
     }
 
-    fn check(&self) -> Later<'_, Result<Value, Refused>> {
+    fn check(&self) -> BoxFuture<'_, Result<Value, Rejection>> {
         Box::pin(self.respond(Subject::All))
     }
 }
@@ -104,15 +103,15 @@ fn explanation(snapshot: &Snapshot, settings: &Settings) -> Result<Value, Explai
     let subject = snapshot.subject();
     let (value, kind, what) = match subject {
         Subject::Service { namespace, name } => {
-            let found = explain::of_service(snapshot, namespace, name, settings);
+            let found = explain::service(snapshot, namespace, name, settings);
             (json(found), Kind::Service, format!("{namespace}/{name}"))
         }
         Subject::Pod { namespace, name } => {
-            let found = explain::of_pod(snapshot, namespace, name, settings);
+            let found = explain::pod(snapshot, namespace, name, settings);
             (json(found), Kind::Pod, format!("{namespace}/{name}"))
         }
         Subject::Slice { namespace, name } => {
-            let found = explain::of_slice(snapshot, namespace, name, settings);
+            let found = explain::slice(snapshot, namespace, name, settings);
             (json(found), Kind::EndpointSlice, format!("{namespace}/{name}"))
         }
         Subject::Address(ip) => {
@@ -139,7 +138,7 @@ fn explanation(snapshot: &Snapshot, settings: &Settings) -> Result<Value, Explai
             Kind::Service,
             "list".to_owned(),
         ),
-        Subject::Selected { .. } => (None, Kind::Service, String::new()),
+        Subject::Range { .. } | Subject::Selected { .. } => (None, Kind::Service, String::new()),
     };
     value.ok_or_else(|| missing_object_error(snapshot, kind, &what, explain::near_names(snapshot, subject)))
 }
@@ -148,7 +147,7 @@ fn json(found: Option<impl Serialize>) -> Option<Value> {
     found.and_then(|found| serde_json::to_value(found).ok())
 }
 
-fn error_response(error: &ExplainError) -> Refused {
+fn error_response(error: &ExplainError) -> Rejection {
     let status = match error {
         ExplainError::Subject(_) | ExplainError::AllNamespaces | ExplainError::Dump(_) => {
             StatusCode::BAD_REQUEST
@@ -157,7 +156,7 @@ fn error_response(error: &ExplainError) -> Refused {
         ExplainError::Unknown { .. } => StatusCode::FORBIDDEN,
         ExplainError::Fetch(_) => StatusCode::BAD_GATEWAY,
     };
-    Refused { status, message: error.to_string() }
+    Rejection { status, message: error.to_string() }
 }
 
 #[cfg(test)]

@@ -3,10 +3,9 @@
 use std::{net::IpAddr, path::Path};
 
 use jiff::Timestamp;
-use service_controllers::report::format::LEADING;
+use service_controllers_runtime::report::format::LEADING;
+use service_history::logs::{Line, Selection};
 use tracing::Level;
-
-use crate::logs::{Line, Selection};
 
 /// What a line says about the process that logged it, rather than about an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,9 +128,9 @@ impl Filter {
         }
         let is_about_holder = self.holder.is_some() && self.holder == line.object();
         let conditions = if is_about_holder { &self.without_object } else { &self.selection };
-        if self.until.is_some_and(|until| line.time > until) || !self.time_and_level.takes(line) {
+        if self.until.is_some_and(|until| line.time > until) || !self.time_and_level.matches(line) {
             Match::Excluded
-        } else if conditions.takes(line) {
+        } else if conditions.matches(line) {
             Match::Selected
         } else {
             Match::OtherSubject
@@ -144,10 +143,10 @@ mod tests {
     use rstest::rstest;
 
     use super::*;
-    use crate::logs::{ObjectName, parse};
+    use service_history::logs::{ObjectName, find_lines};
 
     fn line(text: &str) -> Line {
-        parse(&format!("2026-01-01T00:00:00Z {text}")).unwrap()
+        find_lines(&format!("2026-01-01T00:00:00Z {text}")).remove(0)
     }
 
     #[rstest]

@@ -8,7 +8,7 @@ use std::{
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use kube::Client;
-use service_controllers::{
+use service_controllers_diagnostics::{
     check::{OutageCause, Scope, check},
     explain::{Kind, Settings, Snapshot, Subject},
     input::Input,
@@ -56,8 +56,7 @@ async fn check_scope(client: &Client, namespace: Option<&str>) -> Result<Finding
         Some(namespace) => load::one_namespace(client, &mut input, namespace).await?,
         None => load::whole_cluster(client, &mut input).await?,
     }
-    let mut scope = Scope::default();
-    scope.namespace = namespace.map(str::to_owned);
+    let scope = Scope { namespace: namespace.map(str::to_owned), ..Scope::default() };
     let settings = Settings { now: Timestamp::now().as_second(), ..Settings::default() };
     let snapshot = input.finish(settings.now);
     let report = check(&snapshot, &scope, &settings);

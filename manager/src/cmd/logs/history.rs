@@ -5,18 +5,18 @@ use std::{collections::BTreeSet, net::IpAddr};
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_client::source::printable;
-use service_controllers::controller::Controller;
+use service_controllers_runtime::controller::Controller;
+use service_history::logs::{Line, ObjectName, ObjectNames};
 use service_history::timeline::{Builder, LogLine, Present, Timeline};
 
 use super::drawing::date_and_time;
-use crate::logs::{Line, ObjectName, ObjectNames};
 
 /// The maximum number of Services that an error lists.
 const MAX_CANDIDATES: usize = 8;
 
 /// Why `--timeline` has nothing to draw.
 #[derive(Debug, thiserror::Error)]
-pub enum TimelineError {
+pub(crate) enum TimelineError {
     /// The log has no line about any Service.
     #[error(
         "the log has no line about a Service; only the replica that leads logs them, and only when they change, so pass its older logs too, or run `explain` for the current state"
@@ -238,7 +238,7 @@ mod tests {
         let slice = json!({"metadata": {"resourceVersion": "7", "labels": labels}, "addressType": "IPv4"});
         for (is_running, end) in [(true, 9000), (false, 1000)] {
             let mut history = history();
-            history.push(&crate::logs::parse(line).unwrap(), 0);
+            history.push(&service_history::logs::find_lines(line).remove(0), 0);
             history.confirm(&[from_value(slice.clone()).unwrap()], Timestamp::constant(9, 0), is_running);
             assert_eq!(history.finish(None, None).unwrap().1.end, end);
         }

@@ -6,7 +6,8 @@ use futures::{StreamExt as _, stream};
 use http::Request;
 use kube::Client;
 use service_client::error::with_causes;
-use service_controllers::words::counted;
+use service_controllers_diagnostics::words::counted;
+use service_history::logs::{Form, Line, render};
 use service_history::{captured::CapturedLine, timeline::Millis};
 use tokio::time::{sleep, timeout};
 
@@ -17,7 +18,6 @@ use super::{
     pods::{self, PodLogError},
     print_notes,
 };
-use crate::logs::{Form, Line, render};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -90,7 +90,7 @@ fn as_text(lines: &[Line]) -> Vec<u8> {
 }
 
 async fn fetch(client: &Client, after: u64) -> io::Result<Vec<CapturedLine>> {
-    let path = format!("{}/reconciles?after={after}", crate::page::ROOT);
+    let path = format!("{}/reconciles?after={after}", crate::web_ui::ROOT);
     let request = Request::get(path).body(Vec::new()).map_err(io::Error::other)?;
     let response = timeout(TIMEOUT, client.request_text(request)).await;
     let response = response.map_err(|_| io::Error::other("the lab does not respond"))?;

@@ -8,10 +8,10 @@ use std::{
 
 use jiff::Timestamp;
 use service_client::source::open_text;
+use service_history::logs::{Entry, Reader};
 use service_history::timeline::Millis;
 
 use super::ReadError;
-use crate::logs::{Entry, Reader};
 
 /// A log that is already open.
 pub(super) struct Source {

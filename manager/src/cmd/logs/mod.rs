@@ -28,7 +28,9 @@ use kube::Client;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use service_client::{keys, source::printable};
-use service_controllers::explain::Kind;
+use service_controllers_diagnostics::explain::Kind;
+use service_history::logs::{Entry, ObjectName, ObjectNames, Selection};
+use service_telemetry::trace;
 use tokio::runtime::Handle;
 use tracing::Level;
 
@@ -43,11 +45,8 @@ use self::{
 };
 use super::CommandError;
 use crate::{
-    args::{
-        ColorMode, LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs, LogsFlags, Moment, without_group,
-    },
-    cluster::{self, Watched},
-    logs::{Entry, ObjectName, ObjectNames, Selection},
+    args::{ColorMode, LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs, without_group},
+    cluster::{self, ClientHooks},
     objects::{
         Item,
         live::{FetchError, Fetched, ObjectRequest, fetch},
@@ -55,7 +54,6 @@ use crate::{
     output::to_stdout,
     paint::Paint,
     progress::Progress,
-    trace,
 };
 
 /// The namespaced kinds that may precede the name in `--object`, as in kubectl.
@@ -65,7 +63,7 @@ const KINDS: [&str; 10] =
 /// A log that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {}: {source}{}", .file.display(), self.hint())]
-pub struct ReadError {
+pub(crate) struct ReadError {
     file: PathBuf,
     source: io::Error,
 }
@@ -91,7 +89,7 @@ impl ReadError {
 
 /// Why the pods' logs, the objects of `--selector` or the Service of `--timeline` cannot be found.
 #[derive(Debug, thiserror::Error)]
-pub enum SelectError {
+pub(crate) enum SelectError {
     /// No object matches.
     #[error("no Services or pods in namespace {namespace} match the selector {selector}")]
     None {
@@ -123,8 +121,8 @@ pub enum SelectError {
 }
 
 /// Prints the selected lines, the timeline or the outages. Afterwards, prints any notes about the input.
-pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<(), CommandError> {
-    let needs_client = flags.source.from_cluster || args.selector.is_some();
+pub(super) async fn run(args: LogsArgs) -> Result<(), CommandError> {
+    let needs_client = args.from_cluster || args.selector.is_some();
     let client = if needs_client { Some(connect(&args).await?) } else { None };
     let (namespace, objects) = match client.as_ref().filter(|_| args.selector.is_some()) {
         Some(client) => {
@@ -134,26 +132,27 @@ pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<
         None => (args.namespace.clone(), names_from_object_flag(&args)),
     };
     let now = Timestamp::now();
-    let since = flags.since.or(args.since.map(Moment::Ago)).map(|since| since.at(now));
-    let until = flags.until.map(|until| until.at(now));
-    let cluster = client.filter(|_| flags.source.from_cluster);
+    let since = args.since.map(|since| since.at(now));
+    let is_wide = args.output == LinesFormat::Wide;
+    let until = args.until.map(|until| until.at(now));
+    let cluster = client.filter(|_| args.from_cluster);
     let mut sources = match &cluster {
-        Some(client) => Some(open_cluster(client, flags.source.follow).await.map_err(SelectError::from)?),
+        Some(client) => Some(open_cluster(client, args.follow).await.map_err(SelectError::from)?),
         None => None,
     };
     // Reads block, and the runtime's only thread has to keep receiving the pods' logs.
     let reading = tokio::task::spawn_blocking(move || {
         let mut merge = sources.as_deref_mut().map_or_else(|| Merge::open(&args.files), Merge::of);
         match (args.object.clone(), objects) {
-            (Some(object), Some(names)) if flags.timeline => draw(
+            (Some(object), Some(names)) if args.timeline => draw(
                 &mut merge,
                 History::new(object, names, namespace),
                 cluster.as_ref(),
                 since,
                 until,
-                flags.wide,
+                is_wide,
             ),
-            (object, objects) if flags.outages => {
+            (object, objects) if args.outages => {
                 let [since, until] = [since, until].map(|time| time.map(Timestamp::as_millisecond));
                 let scope = Scope {
                     namespace,
@@ -162,11 +161,9 @@ pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<
                     since,
                     until,
                 };
-                let json_prefix =
-                    (args.output == LinesFormat::Json).then_some(if yaml { "--- " } else { "" });
                 list_outages(
                     &mut merge,
-                    Outages::new(scope, json_prefix, flags.wide, io::stdout()),
+                    Outages::new(scope, args.output.json_prefix(), is_wide, io::stdout()),
                     cluster.as_ref(),
                     &args,
                     now,
@@ -175,7 +172,7 @@ pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<
             (object, objects) => {
                 let address = object.and_then(|object| object.address());
                 let filter = Filter::new(selection(&args, namespace, objects, since), until, address);
-                print(&mut merge, filter, Printer::new(args.output, flags.wide, yaml), &args, flags)
+                print(&mut merge, filter, Printer::new(args.output), &args)
             }
         }
     });
@@ -187,11 +184,10 @@ pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<
 }
 
 async fn connect(args: &LogsArgs) -> Result<Client, CommandError> {
-    // Logging is started because the client logs warnings about the kubeconfig. The error is ignored, because a program that embeds this
-    // command may already have started logging.
+    // The client logs warnings about the kubeconfig. This command has no logging flags, so it ignores an invalid filter.
     let logging = LoggingArgs { verbosity: 0, vmodule: Vec::new(), log_format: LogFormat::Text };
     let _ = trace::start(&logging, true, None);
-    match cluster::connect_as_kubectl(&args.place, Watched::default()).await {
+    match cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await {
         Err(error) if cluster::lacks_kubeconfig(&error) && args.selector.is_none() => {
             Err(SelectError::from(PodLogError::NoKubeconfig).into())
         }
@@ -215,13 +211,12 @@ fn print(
     mut filter: Filter,
     printer: Printer,
     args: &LogsArgs,
-    flags: LogsFlags,
 ) -> Result<(), CommandError> {
     let summary = printer
-        .run(|printer| print_lines(merge, &mut filter, printer, args.output, flags))
+        .run(|printer| print_lines(merge, &mut filter, printer, args))
         .map_err(CommandError::Output)?;
     check_inputs(merge)?;
-    let notes = summary.notes(filter.selection.is_about_something());
+    let notes = summary.notes(filter.selection.has_subject());
     print_notes(notes.into_iter().chain(summary.no_match_note(args)));
     Ok(())
 }
@@ -232,15 +227,15 @@ fn print_lines<'a>(
     merge: &mut Merge<'a>,
     filter: &mut Filter,
     printer: &Mutex<Printer>,
-    output: LinesFormat,
-    flags: LogsFlags,
+    args: &LogsArgs,
 ) -> io::Result<Summary<'a>> {
     let mut summary = Summary::default();
-    let progress = (!flags.source.follow).then(|| Progress::new("lines read"));
-    let has_subject = filter.selection.is_about_something();
+    let progress = (!args.follow).then(|| Progress::new("lines read"));
+    let has_subject = filter.selection.has_subject();
     // Interruptions are lines about the controllers' restarts and failures. Only text output includes them, because a program that parses
     // the output expects only the lines that it selected.
-    let shows_interruptions = output == LinesFormat::Text && filter.selection.id.is_none();
+    let shows_interruptions =
+        matches!(args.output, LinesFormat::Text | LinesFormat::Wide) && filter.selection.id.is_none();
     let mut interruptions = Interruptions::default();
     loop {
         let mut flushed = Ok(());
@@ -258,7 +253,7 @@ fn print_lines<'a>(
             }
             (Ok(line), Match::OtherSubject) if shows_interruptions => {
                 // With `--follow`, the pods share one input.
-                let log = (flags.source.from_cluster && !flags.source.follow).then_some(file);
+                let log = (args.from_cluster && !args.follow).then_some(file);
                 printer.lock().print(interruptions.print_now_or_defer(line, log).map(Ok))?;
             }
             (Err(record), _) if !has_subject => printer.lock().print([Err(record)])?,
@@ -341,7 +336,7 @@ fn list_outages(
         .finish(now.as_millisecond(), is_running, merge.dropped_before, diagnose)
         .map_err(CommandError::Output)?;
     if let Ok(report) = &report {
-        if args.output == LinesFormat::Json {
+        if args.output.json_prefix().is_some() {
             print_notes(report.notes());
         } else {
             to_stdout(&report.text(Paint::of(ColorMode::Auto))).map_err(CommandError::Output)?;

@@ -11,8 +11,10 @@ use jiff::Timestamp;
 use serde_json::json;
 use service_api::names::dns_label;
 use service_client::source::printable;
-use service_controllers::{check::OutageCause, report::format, words::counted};
+use service_controllers_diagnostics::{check::OutageCause, words::counted};
+use service_controllers_runtime::report::format;
 use service_history::fit::Omitted;
+use service_history::logs::{Entry, ObjectNames};
 use service_history::timeline::{
     Class, Coverage, Ending, LogLine, Millis, OutageList, OutageLog, OutageRow, OutageSummary, Period,
     ServiceOutage, describe_length,
@@ -24,7 +26,6 @@ use super::{
     start::Start,
 };
 use crate::{
-    logs::{Entry, ObjectNames},
     paint::{Paint, Style},
     wrap::wrap,
 };
@@ -41,7 +42,7 @@ const BLIND_SPOT: &str = "This list looks only for Services without a ready endp
 
 /// Why `--outages` cannot say whether there were any.
 #[derive(Debug, thiserror::Error)]
-pub enum OutagesError {
+pub(crate) enum OutagesError {
     /// No line is about slices.
     #[error(
         "the log has no line about EndpointSlices, so it cannot show outages; pass the log of the replica that leads, or of \

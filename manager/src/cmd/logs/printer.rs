@@ -8,11 +8,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use service_history::logs::{Entry, Form, render, unreadable};
 
 use super::{repeats::Repeats, story::HumanFormatter};
 use crate::{
     args::{ColorMode, LinesFormat},
-    logs::{Entry, Form, render, unreadable},
     paint::Paint,
     wrap::terminal_width,
 };
@@ -30,17 +30,15 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    pub(super) fn new(output: LinesFormat, is_wide: bool, is_yaml: bool) -> Self {
+    pub(super) fn new(output: LinesFormat) -> Self {
         let form = match output {
-            LinesFormat::Text => Form::Text { colours: io::stdout().is_terminal() },
-            LinesFormat::Json => Form::Json,
+            LinesFormat::Text | LinesFormat::Wide => Form::Text { colours: io::stdout().is_terminal() },
+            LinesFormat::Json | LinesFormat::Yaml => Form::Json,
             LinesFormat::Logfmt => Form::Logfmt,
         };
-        let is_default_text = output == LinesFormat::Text && !is_wide;
-        let formatter =
-            is_default_text.then(|| HumanFormatter::new(Paint::of(ColorMode::Auto), terminal_width()));
-        // A JSON object is a YAML document.
-        let prefix = if is_yaml { "--- " } else { "" };
+        let formatter = (output == LinesFormat::Text)
+            .then(|| HumanFormatter::new(Paint::of(ColorMode::Auto), terminal_width()));
+        let prefix = output.json_prefix().unwrap_or_default();
         Self { out: BufWriter::new(io::stdout()), form, formatter, repeats: Repeats::default(), prefix }
     }
 

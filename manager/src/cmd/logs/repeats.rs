@@ -7,9 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use service_history::logs::Entry;
 use service_history::timeline::{LogLine, LoggedWrite, Millis};
-
-use crate::logs::Entry;
 
 /// How long an entry is held if the input is a stream that has fallen silent.
 const MAX_DELAY: Duration = Duration::from_secs(1);

@@ -1,9 +1,10 @@
 //! Finds out why a process has not begun to log the history of Services.
 
-use service_controllers::report::format::{LISTENING, STARTED, WATCHING, WITHOUT_NODES};
+use service_controllers_runtime::report::format::{LISTENING, STARTED, WATCHING, WITHOUT_NODES};
+use service_history::logs::Entry;
 use tracing::Level;
 
-use crate::{cmd::controllers::OPTIONAL_IN_SHADOW, logs::Entry};
+use crate::cmd::controllers::OPTIONAL_IN_SHADOW;
 
 /// Follows the starts in a log. Shadow mode may append several runs to one file.
 #[derive(Default)]

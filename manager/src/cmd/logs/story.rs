@@ -4,12 +4,12 @@ use std::fmt::Write as _;
 
 use jiff::{civil::Date, tz::TimeZone};
 use service_client::source::printable;
-use service_controllers::report::format::{POLICY, ServiceState};
+use service_controllers_runtime::report::format::{POLICY, ServiceState};
+use service_history::logfmt;
+use service_history::logs::Line;
 use tracing::Level;
 
 use crate::{
-    logfmt,
-    logs::Line,
     paint::{Paint, Style},
     wrap::wrap,
 };
@@ -170,13 +170,13 @@ fn other_fields(line: &Line) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logs::parse;
+    use service_history::logs::find_lines;
 
     const SLICE_WRITE_LINE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="2 endpoints no longer ready; 1 slice updated, 3/100 full" endpoints="1 of 3 ready" state="up" left="web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a, web-2 (terminating) at 10.0.0.2 on node-b" writes=1 slices="hello-x" versions="7->9" queued=87µs id=00c0ffee00c0ffee"#;
 
     fn render(width: Option<usize>, lines: &[&str]) -> String {
         let mut formatter = HumanFormatter::new(Paint::plain(), width);
-        lines.iter().map(|line| formatter.render(&parse(line).unwrap())).collect()
+        lines.iter().map(|line| formatter.render(&find_lines(line).remove(0))).collect()
     }
 
     #[test]

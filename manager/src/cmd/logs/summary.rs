@@ -6,8 +6,9 @@ use std::{
 };
 
 use jiff::{SignedDuration, Timestamp};
+use service_history::logs::Entry;
 
-use crate::{args::LogsArgs, logs::Entry};
+use crate::args::LogsArgs;
 
 /// The maximum number of controllers that a hint names.
 const HINTED_CONTROLLERS: usize = 20;

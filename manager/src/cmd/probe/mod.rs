@@ -1,4 +1,4 @@
-//! `probe`: tests connections to a Service and prints the findings. `service_controllers::probe` plans the tests and evaluates the results.
+//! `probe`: tests connections to a Service and prints the findings. `service_controllers_diagnostics::probe` plans the tests and evaluates the results.
 
 pub(super) mod objects;
 pub(super) mod pods;
@@ -13,11 +13,11 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use service_client::source::printable;
-use service_controllers::explain::{self, Settings, Subject};
-use service_controllers::probe::{
+use service_controllers_diagnostics::explain::{self, Settings, Subject};
+use service_controllers_diagnostics::probe::{
     self, CONNECT_TIMEOUT, Connection, Options, Outcome, Plan, PlanError, Results, Task, Template,
 };
-use service_controllers::words::counted;
+use service_controllers_diagnostics::words::counted;
 use service_lab_simulator::nodes::simulated_node::{NO_NETWORK, SIMULATED};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
@@ -25,13 +25,12 @@ use tokio_util::sync::CancellationToken;
 
 use self::pods::{PodError, Pods};
 use super::explain::{ExplainError, load};
-use crate::args::{ExplainFormat, ProbeArgs, SubjectError};
-use crate::cluster::{self, ClusterError, Watched};
+use crate::args::{OutputFormat, ProbeArgs, SubjectError};
+use crate::cluster::{self, ClientHooks, ClusterError};
 use crate::objects::live::FetchError;
 use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 use crate::shutdown;
-use crate::trace::{self, TraceError};
 
 /// The cluster removes the pods this long after `--timeout`. The margin lets the command report its timeout while the pods still exist.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(10);
@@ -41,8 +40,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Why the Service was not probed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProbeError {
-    #[error(transparent)]
-    Trace(#[from] TraceError),
     #[error(transparent)]
     Subject(#[from] SubjectError),
     #[error("{}", cluster::with_next_step(.0))]
@@ -75,14 +72,13 @@ pub(crate) enum ProbeError {
 
 /// Prints the findings and returns whether the probe passed.
 pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
-    trace::start(&args.logging, true, None)?;
     let (namespace, name) = &args.service;
     if let Some((in_argument, flag)) =
         namespace.as_ref().zip(args.namespace.as_ref()).filter(|(in_argument, flag)| in_argument != flag)
     {
         return Err(SubjectError::Namespaces(in_argument.clone(), flag.clone()).into());
     }
-    let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
+    let client = cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?;
     let namespace = namespace.as_deref().or(args.namespace.as_deref()).unwrap_or(client.default_namespace());
     let settings = Settings { now: Timestamp::now().as_second(), ..Settings::default() };
     let subject = Subject::Service { namespace: namespace.to_owned(), name: name.clone() };
@@ -142,7 +138,7 @@ fn dry_run(args: &ProbeArgs, plan: &Plan, template: &Template) -> String {
     for target in &plan.outside.targets {
         progress(&format!("This machine would connect to {target}."));
     }
-    let format = if args.output == ExplainFormat::Json { args.output } else { ExplainFormat::Yaml };
+    let format = if args.output == OutputFormat::Json { args.output } else { OutputFormat::Yaml };
     format_output(format, &json!({"apiVersion": "v1", "kind": "List", "items": items}), String::new)
 }
 

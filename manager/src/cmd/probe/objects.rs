@@ -4,10 +4,10 @@ use k8s_openapi::api::core::v1::{Event, Namespace};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
+use service_client::keys::SERVICE_NAME;
 use service_client::source::{self, Item, Query};
-use service_controllers::explain::Kind;
-use service_controllers::keys::SERVICE_NAME;
-use service_controllers::probe::Objects;
+use service_controllers_diagnostics::explain::Kind;
+use service_controllers_diagnostics::probe::Objects;
 
 use super::ProbeError;
 use crate::objects::live::Fetched;
@@ -64,7 +64,7 @@ pub(super) async fn last_warning(client: &Client, namespace: &str, pod: &str) ->
 async fn read<T: DeserializeOwned>(client: &Client, query: Query) -> Result<Vec<T>, ProbeError> {
     let mut found = Vec::new();
     let mut keep = |item: Item<'_>| {
-        service_controllers::objects::stored::from_slice(item.json).map(|object| found.push(object))
+        service_client::objects::stored::from_slice(item.json).map(|object| found.push(object))
     };
     match source::fetch(client, &query, &mut keep).await? {
         Fetched::Refused(reason) => Err(ProbeError::Forbidden(reason)),

@@ -10,8 +10,8 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use service_controllers::error::{in_a_line, with_causes};
-use service_controllers::probe::{Incomplete, Plan, Results, Task, Template};
+use service_client::error::{single_line, with_causes};
+use service_controllers_diagnostics::probe::{Incomplete, Plan, Results, Task, Template};
 use tokio::time::{Instant, sleep};
 
 use super::{objects, progress};
@@ -65,7 +65,7 @@ fn request_error(
 
 pub(crate) fn describe(error: &kube::Error) -> String {
     match error {
-        kube::Error::Api(status) => in_a_line(&status.message),
+        kube::Error::Api(status) => single_line(&status.message),
         error => with_causes(error),
     }
 }
@@ -312,7 +312,7 @@ impl<'a> Pods<'a> {
     async fn timed_out(&self, name: &str, pod: String, status: PodStatus) -> PodError {
         let warning = objects::last_warning(self.client, &self.template.namespace, name).await;
         let why = warning.unwrap_or_else(|| format!("it is {}", status.phase.unwrap_or_default()));
-        PodError::Timeout { pod, why: in_a_line(&why) }
+        PodError::Timeout { pod, why: single_line(&why) }
     }
 
     /// Deletes the pods and the Job. A failure only prints a warning, so that it hides neither the results nor an earlier error.
@@ -332,7 +332,7 @@ impl<'a> Pods<'a> {
 fn container_outcome(pod: &str, status: &PodStatus, container: &str) -> Option<Result<String, PodError>> {
     let pod = pod.to_owned();
     let cause = |reason: &Option<String>, message: &Option<String>| {
-        in_a_line(
+        single_line(
             message
                 .as_deref()
                 .filter(|text| !text.is_empty())

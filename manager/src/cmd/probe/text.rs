@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use service_client::source::printable;
-use service_controllers::explain::report::Severity;
-use service_controllers::probe::{Client, Connection, ProbeReport, Target};
-use service_controllers::words::counted;
+use service_controllers_diagnostics::explain::report::Severity;
+use service_controllers_diagnostics::probe::{Client, Connection, ProbeReport, Target};
+use service_controllers_diagnostics::words::counted;
 
 use crate::cmd::check::text::findings;
 use crate::paint::{Paint, Style};

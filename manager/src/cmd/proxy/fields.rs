@@ -35,7 +35,7 @@ const GATES: &str = "featureGates";
 /// A flag or field with an unusable value.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid value {value:?} for {name}: expected {expected}")]
-pub struct InvalidValue {
+pub(crate) struct InvalidValue {
     name: String,
     value: String,
     expected: &'static str,

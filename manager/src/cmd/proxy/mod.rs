@@ -17,7 +17,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use service_api::address::Family;
-use service_controllers::report::metrics::RequestMetrics;
+use service_client::metrics::RequestMetrics;
 use service_nodeproxy::{
     agent::{self, AgentError, PreflightError, Settings},
     config::Backend,
@@ -32,13 +32,13 @@ use service_nodeproxy::{
 
 use super::CommandError;
 use crate::{
-    args::{ProxyArgs, ProxyFlag, RuleFormat},
-    cluster::{self, Watched},
-    process_metrics::ProcessMetrics,
-    shutdown, trace,
+    args::{ProxyArgs, RuleFormat},
+    cluster::{self, ClientHooks},
+    shutdown,
 };
 use fields::InvalidValue;
 use resolve::{Action, Resolved, resolve};
+use service_telemetry::{process_metrics::ProcessMetrics, trace};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CONFIG_POLL: Duration = Duration::from_secs(2);
@@ -50,7 +50,7 @@ const CONFIG_LIMIT: u64 = 1 << 20;
 
 /// Why the command fails.
 #[derive(Debug, thiserror::Error)]
-pub enum ProxyError {
+pub(crate) enum ProxyError {
     /// The system is not Linux.
     #[error("programming the kernel requires Linux; use --dry-run to print the rules")]
     NotLinux,
@@ -85,6 +85,9 @@ pub enum ProxyError {
     /// The kernel's rules are not accessible.
     #[error(transparent)]
     Kernel(#[from] RunError),
+    /// `--preflight` found a problem.
+    #[error("failed to pass the preflight check: {0}")]
+    Preflight(#[from] PreflightError),
     /// `--cleanup` failed.
     #[error("cannot remove the rules: {0}")]
     Cleanup(io::Error),
@@ -100,8 +103,8 @@ pub enum ProxyError {
 }
 
 /// Runs the command. The configuration file is loaded before logging starts, because the file can contain logging settings.
-pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), CommandError> {
-    let loaded = load(&args, flags);
+pub(super) async fn run(args: ProxyArgs) -> Result<(), CommandError> {
+    let loaded = load(&args);
     trace::start(loaded.as_ref().map_or(&args.logging, |(resolved, _)| &resolved.logging), false, None)?;
     let (resolved, text) = loaded?;
     if !resolved.unknown.is_empty() {
@@ -116,7 +119,7 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
     match &resolved.action {
         Action::Run => tokio::select! {
             result = Box::pin(serve(resolved)) => result?,
-            file = wait_for_valid_config_change(&args, flags, &text) => return Err(ProxyError::ConfigChanged(file).into()),
+            file = wait_for_valid_config_change(&args, &text) => return Err(ProxyError::ConfigChanged(file).into()),
         },
         Action::DryRun => print(&dry_run(&args, resolved).await?)?,
         Action::Version => print(&format!("service-controller-manager {VERSION}\n"))?,
@@ -130,32 +133,31 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
             let settings = &resolved.settings;
             match &settings.proxy_name {
                 Some(name) => migrate::remove_named_rules(&settings.families, name, None).await,
-                None => migrate::remove_rules(&settings.families, None, settings.rules.mark)
+                None => migrate::remove_rules(&settings.families, None, false)
                     .await
-                    .and(migrate::remove_ipvs(&resolved.options.ipvs)),
+                    .and(migrate::remove_ipvs(&resolved.settings.ipvs)),
             }
             .map_err(ProxyError::Cleanup)?;
         }
         Action::Preflight => print(&Box::pin(preflight(resolved)).await?)?,
-        Action::InitOnly => resolved.options.sysctls.apply().map_err(ProxyError::from)?,
+        Action::InitOnly => resolved.settings.sysctls.apply().map_err(ProxyError::from)?,
     }
     Ok(())
 }
 
 /// The settings, and the text of the configuration file.
-fn load(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<(Resolved, String), ProxyError> {
+fn load(args: &ProxyArgs) -> Result<(Resolved, String), ProxyError> {
     let (mut text, mut document) = (String::new(), None);
     if let Some(file) = &args.config {
         text = read_config(file).map_err(|source| ProxyError::File { file: file.clone(), source })?;
         document = Some(
-            config_file::document(&text)
-                .map_err(|source| ProxyError::Config { file: file.clone(), source })?,
+            config_file::parse(&text).map_err(|source| ProxyError::Config { file: file.clone(), source })?,
         );
     }
     let mut families = vec![Family::V4];
     let linux = cfg!(target_os = "linux");
     families.extend((!linux || Path::new("/proc/net/if_inet6").exists()).then_some(Family::V6));
-    let mut resolved = resolve(args, flags, document.as_ref(), families)?;
+    let mut resolved = resolve(args, document.as_ref(), families)?;
     if !linux && !matches!(resolved.action, Action::DryRun | Action::Version | Action::WriteConfig(..)) {
         return Err(ProxyError::NotLinux);
     }
@@ -184,7 +186,7 @@ fn read_config(file: &Path) -> io::Result<String> {
 /// its rules.
 ///
 /// The file is polled, which also detects when a ConfigMap volume swaps its symbolic link.
-async fn wait_for_valid_config_change(args: &ProxyArgs, flags: &[ProxyFlag], in_use: &str) -> PathBuf {
+async fn wait_for_valid_config_change(args: &ProxyArgs, in_use: &str) -> PathBuf {
     let Some(file) = args.config.as_deref().filter(|file| file.is_file()) else {
         return std::future::pending().await;
     };
@@ -197,7 +199,7 @@ async fn wait_for_valid_config_change(args: &ProxyArgs, flags: &[ProxyFlag], in_
         if edited == in_use || was_just_rejected {
             continue;
         }
-        match Box::pin(check_restart(args, flags)).await {
+        match Box::pin(check_restart(args)).await {
             Ok(checked) if read_config(file).is_ok_and(|current| current == checked) => {
                 return file.to_owned();
             }
@@ -215,15 +217,15 @@ async fn wait_for_valid_config_change(args: &ProxyArgs, flags: &[ProxyFlag], in_
 }
 
 /// Checks the configuration file as it is now, and returns the text that passed.
-async fn check_restart(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<String, CommandError> {
-    let (resolved, text) = load(args, flags)?;
+async fn check_restart(args: &ProxyArgs) -> Result<String, CommandError> {
+    let (resolved, text) = load(args)?;
     check_settings(&resolved).await?;
     Ok(text)
 }
 
 /// Checks that the back end (nftables or iptables) is usable. This does not contact the API server.
 async fn check_backend(resolved: &Resolved) -> Result<(), ProxyError> {
-    if resolved.options.backend == Backend::Iptables {
+    if resolved.settings.backend == Backend::Iptables {
         IptablesSyncer::open(&[Family::V4]).await?;
         return Ok(());
     }
@@ -232,7 +234,7 @@ async fn check_backend(resolved: &Resolved) -> Result<(), ProxyError> {
 
 async fn serve(resolved: Resolved) -> Result<(), CommandError> {
     check_backend(&resolved).await?;
-    let Resolved { settings, options, place, content_type, mode, oom_score_adj, .. } = resolved;
+    let Resolved { settings, place, content_type, mode, oom_score_adj, .. } = resolved;
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
@@ -241,24 +243,29 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
         .get_or_create(&[("compiler", "rustc"), ("git_version", concat!("v", env!("CARGO_PKG_VERSION")))])
         .set(1);
     registry.register("kubernetes_build_info", "The version of this program", build);
-    let watched = Watched { requests: RequestMetrics::register(&mut registry), ..Watched::default() };
+    let watched = ClientHooks { requests: RequestMetrics::register(&mut registry), ..ClientHooks::default() };
     let client = tokio::select! {
-        client = cluster::connect_with(place, watched, content_type) => client?,
+        client = cluster::connect(place, watched, content_type) => client?,
         () = shutdown.cancelled() => return Ok(()),
     };
-    tracing::info!(node = settings.node_name, backend = options.backend.as_str(), mode, "starting the proxy");
+    tracing::info!(
+        node = settings.node_name,
+        backend = settings.backend.as_str(),
+        mode,
+        "starting the proxy"
+    );
     if let Err(error) = fs::write("/proc/self/oom_score_adj", oom_score_adj.to_string()) {
         tracing::info!(%error, "oomScoreAdj has no effect without CAP_SYS_RESOURCE");
     }
-    Ok(agent::run_with(client, settings, options, registry, shutdown).await.map_err(ProxyError::from)?)
+    Ok(agent::run(client, settings, registry, shutdown).await.map_err(ProxyError::from)?)
 }
 
 /// Runs the first part of `--preflight`. This part needs little memory, so a running proxy also uses it to check an edited configuration.
 async fn check_settings(resolved: &Resolved) -> Result<(), CommandError> {
     check_backend(resolved).await?;
-    let Resolved { settings, options, place, .. } = resolved;
-    let client = cluster::connect_with(place.clone(), Watched::default(), cluster::ContentType::Json).await?;
-    for warning in agent::preflight(&client, settings, options).await.map_err(failed_preflight)? {
+    let Resolved { settings, place, .. } = resolved;
+    let client = cluster::connect(place.clone(), ClientHooks::default(), cluster::ContentType::Json).await?;
+    for warning in agent::preflight(&client, settings).await.map_err(ProxyError::from)? {
         tracing::warn!("{warning}");
     }
     Ok(())
@@ -266,36 +273,29 @@ async fn check_settings(resolved: &Resolved) -> Result<(), CommandError> {
 
 async fn preflight(resolved: Resolved) -> Result<String, CommandError> {
     check_settings(&resolved).await?;
-    let Resolved { settings, options, place, content_type, .. } = resolved;
-    let client = cluster::connect_with(place, Watched::default(), content_type).await?;
-    agent::rehearse(&client, &settings, &options).await.map_err(failed_preflight)?;
+    let Resolved { settings, place, content_type, .. } = resolved;
+    let client = cluster::connect(place, ClientHooks::default(), content_type).await?;
+    agent::rehearse(&client, &settings).await.map_err(ProxyError::from)?;
     Ok(format!("the proxy can run on node {} with these settings\n", settings.node_name))
 }
 
-fn failed_preflight(error: PreflightError) -> ProxyError {
-    let step = "pass the preflight check".to_owned();
-    ProxyError::Kernel(RunError::Refused { step, source: io::Error::other(error) })
-}
-
 async fn dry_run(args: &ProxyArgs, resolved: Resolved) -> Result<String, CommandError> {
-    // `args.instead` holds the flags of the one-off actions.
-    let objects = match &args.instead.dump {
+    let objects = match &args.one_off.dump {
         Some(file) => dump::read(&crate::objects::dump::split_paths(file)),
-        None => dump::fetch(cluster::connect_as_kubectl(resolved.place, Watched::default()).await?).await,
+        None => dump::fetch(cluster::connect_as_kubectl(resolved.place, ClientHooks::default()).await?).await,
     };
-    let format = match args.instead.output {
+    let format = match args.one_off.output {
         RuleFormat::Nft => OutputFormat::Nft,
         RuleFormat::Iptables => OutputFormat::Iptables,
         RuleFormat::Json => OutputFormat::Json,
     };
     Ok(objects
-        .and_then(|objects| dump::rules_with(&objects, &resolved.settings, &resolved.options, format))
+        .and_then(|objects| dump::rules(&objects, &resolved.settings, format))
         .map_err(ProxyError::from)?)
 }
 
 fn endpoints(service: &ServiceKey, settings: &Settings) -> Result<String, ProxyError> {
-    let frontends =
-        inspect::service_endpoints_of(settings.proxy_name.as_deref(), service, &settings.families)?;
+    let frontends = inspect::service_endpoints(settings.proxy_name.as_deref(), service, &settings.families)?;
     if frontends.is_empty() {
         return Err(ProxyError::NotProgrammed(service.clone()));
     }

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use serde_json::{Value, json};
 use service_api::address::Family;
 use service_nodeproxy::{
-    agent::{Options, Settings},
+    agent::Settings,
     config::{Backend, LocalTraffic, Mode, NodePortAddresses, RuleSettings},
     endpoint::ServiceKey,
     plan::RuleLayout,
@@ -24,10 +24,9 @@ use crate::{
         DetectLocalMode, LogFormat, LoggingArgs, ProxyArgs, ProxyFlag,
         proxy::{DISABLED, HEALTH_PORT, METRICS_PORT, NO_CIDR, listen_address},
     },
-    cluster::{ContentType, Place},
+    cluster::{ClusterLocation, ContentType},
 };
 
-const SYNC_PERIOD: Duration = Duration::from_secs(30);
 const IPTABLES: &str = "iptables";
 const NFTABLES: &str = "nftables";
 const IPVS: &str = "ipvs";
@@ -51,8 +50,7 @@ pub(super) struct Resolved {
     pub(super) action: Action,
     /// The node name is empty unless it was overridden.
     pub(super) settings: Settings,
-    pub(super) options: Options,
-    pub(super) place: Place,
+    pub(super) place: ClusterLocation,
     pub(super) content_type: ContentType,
     pub(super) logging: LoggingArgs,
     pub(super) mode: &'static str,
@@ -66,10 +64,10 @@ pub(super) struct Resolved {
 
 pub(super) fn resolve(
     args: &ProxyArgs,
-    flags: &[ProxyFlag],
     file: Option<&Value>,
     families: Vec<Family>,
 ) -> Result<Resolved, InvalidValue> {
+    let flags = &args.table.0;
     let mut fields = Fields::new(file);
     // A field path such as `.syncPeriod` is relative to the section of the proxy mode. Flags with such a path wait until the mode is known.
     let (section_flags, other_flags): (Vec<_>, Vec<_>) =
@@ -77,18 +75,18 @@ pub(super) fn resolve(
     for ProxyFlag { name, field, value } in other_flags {
         fields.set(if field.is_empty() { format!("--{name}") } else { field.to_owned() }, name, value);
     }
-    let mut options = Options::default();
-    options.backend = fields.read("--backend", NFTABLES, "nftables or iptables", |text| {
+    let mut settings = Settings { families, ..Settings::default() };
+    settings.backend = fields.read("--backend", NFTABLES, "nftables or iptables", |text| {
         [Backend::Nftables, Backend::Iptables].into_iter().find(|backend| backend.as_str() == text)
     })?;
-    if options.backend == Backend::Nftables {
-        options.layout =
+    if settings.backend == Backend::Nftables {
+        settings.layout =
             fields.read("--rule-layout", "kube-proxy", "kube-proxy or shared", |text| text.parse().ok())?;
     }
     // kube-proxy's default mode applies if the file or the flags were written for kube-proxy.
     let is_from_kube_proxy =
         file.is_some() || flags.iter().any(|flag| flag.name == "master" || flag.name.starts_with(IPTABLES));
-    let default = if is_from_kube_proxy { IPTABLES } else { options.backend.as_str() };
+    let default = if is_from_kube_proxy { IPTABLES } else { settings.backend.as_str() };
     let expected = "iptables, nftables or ipvs; to replace another mode, add --proxy-mode=nftables";
     let mode = fields.read("mode", default, expected, |text| match text {
         "" | IPTABLES => Some(IPTABLES),
@@ -111,35 +109,35 @@ pub(super) fn resolve(
             value,
         );
     }
-    options.sysctls = conntrack(&mut fields)?;
-    let (node_port_addresses, warning) = resolve_node_port_addresses(&mut fields, mode, &mut options)?;
+    settings.sysctls = conntrack(&mut fields)?;
+    let (node_port_addresses, warning) = resolve_node_port_addresses(&mut fields, mode, &mut settings)?;
     let mut warnings = Vec::from_iter(warning.map(str::to_owned));
     if mode == IPVS {
-        warnings.extend(ipvs_options(&mut fields, &mut options)?);
+        warnings.extend(ipvs_settings(&mut fields, &mut settings)?);
     }
-    options.mode = match mode {
+    settings.mode = match mode {
         IPTABLES => Mode::Iptables,
         IPVS => Mode::Ipvs,
         _ => Mode::Nftables,
     };
-    options.forward_chain = mode != NFTABLES;
-    options.ipvs.timeout = fields.duration("--ipvs-drain-timeout", "1h")?;
+    settings.forward_chain = mode != NFTABLES;
+    settings.ipvs.timeout = fields.duration("--ipvs-drain-timeout", "1h")?;
     // The previous proxy may have used IPVS, regardless of this proxy's mode.
     if fields.has(EXCLUDE_CIDRS) {
         match fields.read(EXCLUDE_CIDRS, json!([]), "comma-separated CIDRs", networks) {
-            Ok(ranges) => options.ipvs.excluded = ranges,
+            Ok(ranges) => settings.ipvs.excluded = ranges,
             // This is only a warning. Outside mode `ipvs`, kube-proxy ignores the field, so a file that works there may have any value.
             Err(error) => warnings.push(error.to_string()),
         }
     }
-    let settings = settings(&mut fields, section, node_port_addresses, families)?;
-    options.probes = fields.read("--probe-bind-address", "", "IP:PORT", |text| {
+    settings = with_common_settings(&mut fields, section, node_port_addresses, settings)?;
+    settings.probes = fields.read("--probe-bind-address", "", "IP:PORT", |text| {
         if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) }
     })?;
     let node_ip: IpAddr = fields.read("bindAddress", "0.0.0.0", "an IP address", |text| text.parse().ok())?;
-    options.node_ip = Some(node_ip).filter(|ip| !ip.is_unspecified() && !ip.is_loopback());
+    settings.node_ip = Some(node_ip).filter(|ip| !ip.is_unspecified() && !ip.is_loopback());
     let kubeconfig = fields.text("clientConnection.kubeconfig").map(PathBuf::from);
-    let place = Place {
+    let place = ClusterLocation {
         file: args.kubeconfig.clone().or(kubeconfig),
         context: fields.text("--context"),
         server: fields.text("--master"),
@@ -164,13 +162,12 @@ pub(super) fn resolve(
     let oom_score_adj = fields.read("oomScoreAdj", -999, "an integer from -1000 to 1000", |text| {
         text.parse().ok().filter(|score| (-1000..=1000).contains(score))
     })?;
-    options.configuration = Some(fields.effective.clone());
+    settings.configuration = Some(fields.effective.clone());
     let action = action(args, &mut fields)?;
     let (ignored, unknown) = fields.unread()?;
     Ok(Resolved {
         action,
         settings,
-        options,
         place,
         content_type,
         logging,
@@ -187,25 +184,25 @@ fn masquerade_section(section: &str) -> &str {
     if section == IPVS { IPTABLES } else { section }
 }
 
-/// Sets the options that only mode `ipvs` has, and returns the warnings about them.
-fn ipvs_options(fields: &mut Fields, options: &mut Options) -> Result<Vec<String>, InvalidValue> {
-    let mut warnings = Vec::from_iter(ipvs_scheduler(fields, options)?);
-    if options.layout == RuleLayout::Shared && options.scheduler != Scheduler::Random {
+/// Applies the settings that only mode `ipvs` has, and returns the warnings about them.
+fn ipvs_settings(fields: &mut Fields, settings: &mut Settings) -> Result<Vec<String>, InvalidValue> {
+    let mut warnings = Vec::from_iter(ipvs_scheduler(fields, settings)?);
+    if settings.layout == RuleLayout::Shared && settings.scheduler != Scheduler::Random {
         warnings.push(format!(
             "the scheduler {} gives every Service its own chains, which is slow with thousands of Services; to use the \
              shared layout, set --ipvs-scheduler=random",
-            options.scheduler
+            settings.scheduler
         ));
     }
-    options.sysctls.ip_forward = true;
-    options.sysctls.strict_arp = fields.boolean("ipvs.strictARP", false)?;
+    settings.sysctls.ip_forward = true;
+    settings.sysctls.strict_arp = fields.boolean("ipvs.strictARP", false)?;
     Ok(warnings)
 }
 
 /// Sets the default scheduler of mode `ipvs`. Returns a warning if the back end has no equivalent of the configured scheduler.
-fn ipvs_scheduler(fields: &mut Fields, options: &mut Options) -> Result<Option<String>, InvalidValue> {
+fn ipvs_scheduler(fields: &mut Fields, settings: &mut Settings) -> Result<Option<String>, InvalidValue> {
     let name = fields.read("ipvs.scheduler", "rr", "a name", |text| Some(text.to_owned()))?;
-    let backend = options.backend;
+    let backend = settings.backend;
     let equivalent = match name.as_str() {
         // `wrr` is weighted round robin. It equals `rr` here, because kube-proxy gives all endpoints the same weight.
         "" | "rr" | "wrr" => Some(Scheduler::RoundRobin),
@@ -214,7 +211,7 @@ fn ipvs_scheduler(fields: &mut Fields, options: &mut Options) -> Result<Option<S
         "sh" if backend == Backend::Nftables => Some(Scheduler::SourceHash),
         _ => None,
     };
-    options.scheduler = equivalent.unwrap_or(Scheduler::RoundRobin);
+    settings.scheduler = equivalent.unwrap_or(Scheduler::RoundRobin);
     Ok(equivalent.is_none().then(|| {
         format!(
             "the {} back end has no equivalent of the IPVS scheduler {name:?}; using round robin",
@@ -280,8 +277,7 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
     if fields.text("--version").is_some_and(|value| value == "true" || value == "raw") {
         return Ok(Action::Version);
     }
-    // `args.instead` holds the flags of the one-off actions.
-    if args.instead.dry_run {
+    if args.one_off.dry_run {
         return Ok(Action::DryRun);
     }
     Ok(if fields.boolean("--preflight", false)? {
@@ -292,7 +288,7 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
         })?)
     } else if let Some(file) = fields.text("--write-config-to") {
         Action::WriteConfig(file.into(), fields.effective.clone())
-    } else if args.instead.cleanup {
+    } else if args.one_off.cleanup {
         Action::Cleanup
     } else if fields.boolean("--init-only", false)? {
         Action::InitOnly
@@ -306,7 +302,7 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
 fn resolve_node_port_addresses(
     fields: &mut Fields,
     mode: &str,
-    options: &mut Options,
+    settings: &mut Settings,
 ) -> Result<(NodePortAddresses, Option<&'static str>), InvalidValue> {
     let [external_ips, localhost_gate] =
         fields.gates([("AllowServiceExternalIPs", true), ("KubeProxyNFTablesLocalhostNodePorts", false)])?;
@@ -320,9 +316,9 @@ fn resolve_node_port_addresses(
     } else {
         requests_loopback && localhost_gate
     };
-    options.sysctls.route_localnet = localhost && ports.covers_localhost();
-    options.primary_node_ports = ports.with_primary;
-    options.ignore_external_ips = !external_ips;
+    settings.sysctls.route_localnet = localhost && ports.covers_localhost();
+    settings.primary_node_ports = ports.with_primary;
+    settings.ignore_external_ips = !external_ips;
     let warning = if localhost_gate {
         "node ports on loopback are served only for IPv4; use 127.0.0.1 instead of ::1"
     } else {
@@ -332,11 +328,12 @@ fn resolve_node_port_addresses(
     Ok((ports.addresses, requests_loopback.then_some(warning)))
 }
 
-fn settings(
+/// Adds the settings that every mode has.
+fn with_common_settings(
     fields: &mut Fields,
     section: &str,
     node_port_addresses: NodePortAddresses,
-    families: Vec<Family>,
+    settings: Settings,
 ) -> Result<Settings, InvalidValue> {
     let mut address = |path, ip: &str, port_flag, default_port: u16| {
         let port: u16 = fields.read(port_flag, default_port, "a port", |text| text.parse().ok())?;
@@ -358,7 +355,6 @@ fn settings(
     Ok(Settings {
         node_name: fields.text("hostnameOverride").unwrap_or_default().to_lowercase(),
         proxy_name,
-        families,
         rules: RuleSettings {
             masquerade_all: fields.boolean(&format!("{masquerade}.masqueradeAll"), false)?,
             mark: fields.read(&format!("{masquerade}.masqueradeBit"), 14, "a bit from 0 to 31", |text| {
@@ -366,17 +362,19 @@ fn settings(
             })?,
             local_traffic: local_traffic(fields)?,
             node_port_addresses,
+            ..settings.rules
         },
         health,
         metrics,
         bind_hard_fail: fields.boolean("bindAddressHardFail", false)?,
         // Generated configuration files use zero to mean the default.
         sync_period: if sync_period.is_zero() {
-            SYNC_PERIOD
+            settings.sync_period
         } else {
             sync_period.max(Duration::from_secs(1))
         },
         min_sync_period: fields.duration(&format!("{section}.minSyncPeriod"), "0s")?,
+        ..settings
     })
 }
 
@@ -416,13 +414,14 @@ fn local_traffic(fields: &mut Fields) -> Result<LocalTraffic, InvalidValue> {
 }
 
 fn conntrack(fields: &mut Fields) -> Result<Sysctls, InvalidValue> {
-    let mut sysctls = Sysctls::default();
-    sysctls.conntrack_max_per_core = fields.count("conntrack.maxPerCore", 32_768)?;
-    sysctls.conntrack_min = fields.count("conntrack.min", 131_072)?;
-    sysctls.tcp_established = fields.duration("conntrack.tcpEstablishedTimeout", "24h")?;
-    sysctls.tcp_close_wait = fields.duration("conntrack.tcpCloseWaitTimeout", "1h")?;
-    sysctls.tcp_be_liberal = fields.boolean("conntrack.tcpBeLiberal", false)?;
-    sysctls.udp = fields.duration("conntrack.udpTimeout", "0s")?;
-    sysctls.udp_stream = fields.duration("conntrack.udpStreamTimeout", "0s")?;
-    Ok(sysctls)
+    Ok(Sysctls {
+        conntrack_max_per_core: fields.count("conntrack.maxPerCore", 32_768)?,
+        conntrack_min: fields.count("conntrack.min", 131_072)?,
+        tcp_established: fields.duration("conntrack.tcpEstablishedTimeout", "24h")?,
+        tcp_close_wait: fields.duration("conntrack.tcpCloseWaitTimeout", "1h")?,
+        tcp_be_liberal: fields.boolean("conntrack.tcpBeLiberal", false)?,
+        udp: fields.duration("conntrack.udpTimeout", "0s")?,
+        udp_stream: fields.duration("conntrack.udpStreamTimeout", "0s")?,
+        ..Sysctls::default()
+    })
 }

@@ -18,8 +18,8 @@ fn resolve_settings(flags: &str, fields: &str) -> Result<Resolved, InvalidValue>
     let text = format!(
         "kind: InitConfiguration\n---\napiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n{fields}"
     );
-    let file = (!fields.is_empty()).then(|| config_file::document(&text).unwrap());
-    resolve(&args, &ProxyFlag::given(&matches), file.as_ref(), vec![Family::V4])
+    let file = (!fields.is_empty()).then(|| config_file::parse(&text).unwrap());
+    resolve(&args, file.as_ref(), vec![Family::V4])
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn the_proxy_mode_selects_which_configuration_section_is_read(
         &format!("mode: {mode}\niptables: {{masqueradeBit: 10}}\nnftables: {{masqueradeBit: 3}}"),
     )
     .unwrap();
-    assert_eq!((resolved.settings.rules.mark, resolved.options.backend), (1 << bit, Backend::Nftables));
+    assert_eq!((resolved.settings.rules.mark, resolved.settings.backend), (1 << bit, Backend::Nftables));
     assert_eq!(resolved.ignored, [ignored]);
 }
 
@@ -96,16 +96,16 @@ fn configurations_of_common_installers_get_the_defaults_of_mode_iptables(
     #[case] per_core: u32,
     #[case] established: u64,
 ) {
-    let Resolved { settings, options, unknown, .. } = resolve_settings(flags, file).unwrap();
+    let Resolved { settings, unknown, .. } = resolve_settings(flags, file).unwrap();
     assert_eq!(
         (settings.rules.node_port_addresses, settings.sync_period.as_secs()),
         (NodePortAddresses::All, 30)
     );
     assert_eq!(
-        (options.sysctls.conntrack_max_per_core, options.sysctls.tcp_established.as_secs()),
+        (settings.sysctls.conntrack_max_per_core, settings.sysctls.tcp_established.as_secs()),
         (per_core, established)
     );
-    assert!(options.sysctls.route_localnet && unknown.is_empty(), "{unknown:?}");
+    assert!(settings.sysctls.route_localnet && unknown.is_empty(), "{unknown:?}");
 }
 
 #[rstest]
@@ -114,7 +114,7 @@ fn configurations_of_common_installers_get_the_defaults_of_mode_iptables(
 #[case("--proxy-mode=iptables --nodeport-addresses=10.0.0.0/8")]
 #[case("--proxy-mode=nftables --nodeport-addresses=0.0.0.0/0")]
 fn route_localnet_stays_off_unless_node_ports_need_it(#[case] flags: &str) {
-    assert!(!resolve_settings(flags, "").unwrap().options.sysctls.route_localnet);
+    assert!(!resolve_settings(flags, "").unwrap().settings.sysctls.route_localnet);
 }
 
 #[rstest]
@@ -134,7 +134,7 @@ fn node_ports_on_loopback_are_served_or_cause_a_warning(
     #[case] warns: bool,
 ) {
     let resolved = resolve_settings(flags, "").unwrap();
-    assert_eq!((resolved.options.sysctls.route_localnet, !resolved.warnings.is_empty()), (served, warns));
+    assert_eq!((resolved.settings.sysctls.route_localnet, !resolved.warnings.is_empty()), (served, warns));
 }
 
 #[rstest]
@@ -142,7 +142,7 @@ fn node_ports_on_loopback_are_served_or_cause_a_warning(
 #[case("", "featureGates: {AllowServiceExternalIPs: false}")]
 fn a_feature_gate_disables_external_ips(#[case] flags: &str, #[case] file: &str) {
     let resolved = resolve_settings(flags, file).unwrap();
-    assert!(resolved.options.ignore_external_ips && resolved.ignored.is_empty(), "{resolved:?}");
+    assert!(resolved.settings.ignore_external_ips && resolved.ignored.is_empty(), "{resolved:?}");
 }
 
 #[rstest]
@@ -163,7 +163,7 @@ fn mode_ipvs_selects_the_default_scheduler(
     #[case] warnings: usize,
 ) {
     let resolved = resolve_settings(flags, file).unwrap();
-    assert_eq!((resolved.options.scheduler, resolved.warnings.len()), (scheduler, warnings));
+    assert_eq!((resolved.settings.scheduler, resolved.warnings.len()), (scheduler, warnings));
 }
 
 #[test]
@@ -171,15 +171,15 @@ fn mode_ipvs_reads_sync_periods_from_its_section_and_masquerading_from_the_iptab
     let file =
         "mode: ipvs\niptables: {masqueradeBit: 10, syncPeriod: 5s}\nipvs: {syncPeriod: 7s, strictARP: true}";
     let flags = "--masquerade-all --ipvs-min-sync-period=2s --iptables-min-sync-period=3s";
-    let Resolved { settings, options, ignored, .. } = resolve_settings(flags, file).unwrap();
+    let Resolved { settings, ignored, .. } = resolve_settings(flags, file).unwrap();
     assert_eq!((settings.rules.mark, settings.rules.masquerade_all), (1 << 10, true));
     assert_eq!((settings.sync_period.as_secs(), settings.min_sync_period.as_secs()), (7, 2));
     assert_eq!(
-        (settings.rules.node_port_addresses, options.sysctls.route_localnet),
+        (settings.rules.node_port_addresses, settings.sysctls.route_localnet),
         (NodePortAddresses::All, false)
     );
     assert_eq!(ignored, ["--iptables-min-sync-period", "iptables.syncPeriod"]);
-    assert!(options.sysctls.strict_arp);
+    assert!(settings.sysctls.strict_arp);
 }
 
 #[test]
@@ -187,8 +187,8 @@ fn the_ipvs_drain_is_configured_in_every_mode() {
     let resolved =
         resolve_settings("--ipvs-drain-timeout=5m", "mode: nftables\nipvs: {excludeCIDRs: [10.0.0.0/8]}")
             .unwrap();
-    assert_eq!(resolved.options.ipvs.timeout.as_secs(), 300);
-    assert_eq!(resolved.options.ipvs.excluded, ["10.0.0.0/8".parse::<ipnet::IpNet>().unwrap()]);
+    assert_eq!(resolved.settings.ipvs.timeout.as_secs(), 300);
+    assert_eq!(resolved.settings.ipvs.excluded, ["10.0.0.0/8".parse::<ipnet::IpNet>().unwrap()]);
     assert!(
         resolve_settings("--ipvs-exclude-cidrs=all", "").unwrap().warnings[0]
             .contains("--ipvs-exclude-cidrs")

@@ -9,15 +9,15 @@ use kube::{Client, Resource, ResourceExt as _};
 use service_allocators::ranges::Objects;
 use service_api::crds::{self, NodePort, NodePortRange, ServicePool};
 use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch, printable};
-use service_controllers::explain::pools::{self, PoolObjects};
-use service_controllers::input::misspelled_custom_kind;
+use service_controllers_diagnostics::explain::pools::{self, PoolObjects};
+use service_controllers_diagnostics::input::misspelled_custom_kind;
 
 use crate::objects::dump;
 use crate::progress::Progress;
 
 /// Why the objects of a cluster cannot be listed.
 #[derive(Debug, thiserror::Error)]
-pub enum ListError {
+pub(crate) enum ListError {
     /// A request failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
@@ -84,7 +84,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
 
 impl Input {
     fn add(&mut self, item: Item<'_>) -> Result<(), serde_json::Error> {
-        use service_controllers::objects::stored::from_slice;
+        use service_client::objects::stored::from_slice;
         let objects = &mut self.objects;
         match (item.group, item.kind) {
             ("", "Service") => objects.services.push(from_slice(item.json)?),

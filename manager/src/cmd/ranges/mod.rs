@@ -10,15 +10,15 @@ use service_allocators::ranges::ReportOptions;
 pub(super) use self::load::ListError;
 use self::report::FullReport;
 use super::CommandError;
-use crate::args::{ColorMode, ExplainFormat, OutputFormat, RangesArgs};
-use crate::cluster::{self, Watched};
+use crate::args::{ColorMode, RangesArgs};
+use crate::cluster::{self, ClientHooks};
 use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 
-/// Prints the report. `format` overrides the output format in `args`.
-pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Result<(), CommandError> {
+/// Prints the report.
+pub(super) async fn run(args: RangesArgs) -> Result<(), CommandError> {
     let mut input = if args.dump.is_empty() {
-        load::from_server(&cluster::connect_as_kubectl(&args.place, Watched::default()).await?).await?
+        load::from_server(&cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?).await?
     } else {
         load::from_files(&args.dump)?
     };
@@ -32,10 +32,6 @@ pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Resu
         namespace: args.namespace,
     };
     let report = FullReport::of(input, &options, Timestamp::now());
-    let format = format.unwrap_or(match args.output {
-        OutputFormat::Text => ExplainFormat::Text,
-        OutputFormat::Json => ExplainFormat::Json,
-    });
     let text = || text::render(&report, Paint::of(ColorMode::Never));
-    to_stdout(&format_output(format, &report, text)).map_err(CommandError::Output)
+    to_stdout(&format_output(args.output, &report, text)).map_err(CommandError::Output)
 }

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use serde::Serialize;
 use service_allocators::pools::ReservedPort;
 use service_allocators::ranges::{BandUsage, Inventory, Report, ReportOptions, TruncatedList};
-use service_controllers::explain::capacity::{self, Usage};
-use service_controllers::explain::pools::PoolReport;
+use service_controllers_diagnostics::explain::capacity::{self, Usage};
+use service_controllers_diagnostics::explain::pools::PoolReport;
 
 use super::load::Input;
 
@@ -85,7 +85,7 @@ impl FullReport {
         let mut report = inventory.report();
         report.notes.splice(0..0, notes);
         let pool_values = split_free_values(&mut report, &inventory, now);
-        let mut full = capacity::usage_in(&objects, inventory.allocations(), now.as_second());
+        let mut full = capacity::usage_of(&objects, inventory.allocations(), now.as_second());
         full.retain(|usage| usage.free == 0);
         let mut found = inventory.violations(&namespaces, now.as_second());
         found.sort_by_key(|(_, violation)| violation.is_fallback());
@@ -107,7 +107,7 @@ impl FullReport {
             reserved_ports: inventory.reserved_ports(now.as_second()),
             full,
             violations: TruncatedList { count: found.len(), first: first.collect() },
-            load_balancer_pools: pools.report_in(
+            load_balancer_pools: pools.report(
                 &objects.cidrs,
                 &objects.services,
                 &namespaces,

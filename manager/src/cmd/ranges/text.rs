@@ -146,7 +146,7 @@ fn sentences(full_report: &FullReport) -> Vec<String> {
     if report.outside.count > 0 {
         lines.push(format!("Outside every range: {}.", ListDisplay(&report.outside)));
     }
-    for preview in &report.outlook {
+    for preview in &report.previews {
         lines.extend(effects(preview, full_report.knows("Service")));
         lines.extend(preview.clashes.iter().map(|clash| format!("{} {clash}.", preview.range)));
     }

@@ -1,19 +1,19 @@
 //! `simulate`: reads objects, plans without writing to a server, and prints the predicted writes.
 //!
-//! This module handles input and output. `service_controllers::simulate` computes the writes.
+//! This module handles input and output. `service_controllers_diagnostics::simulate` computes the writes.
 
 mod text;
 
 use serde::Serialize;
-use service_controllers::check::Diagnostic;
-use service_controllers::explain::{Snapshot, Subject};
-use service_controllers::input::{Input, Object};
-use service_controllers::simulate::{ServiceFilter, Simulation, Simulator};
+use service_controllers_diagnostics::check::Diagnostic;
+use service_controllers_diagnostics::explain::{Snapshot, Subject};
+use service_controllers_diagnostics::input::{Input, Object};
+use service_controllers_diagnostics::simulate::{ServiceFilter, Simulation, Simulator};
 
 use super::explain::load::{self, Target};
 use super::{CommandError, check};
-use crate::args::{SimulateArgs, SimulateFlags};
-use crate::cluster::{self, Watched};
+use crate::args::SimulateArgs;
+use crate::cluster::{self, ClientHooks};
 use crate::objects::dump::DumpError;
 use crate::objects::live::FetchError;
 use crate::output::{format_output, to_stdout};
@@ -22,7 +22,7 @@ use crate::progress::Progress;
 
 /// Why `simulate` fails.
 #[derive(Debug, thiserror::Error)]
-pub enum SimulateError {
+pub(crate) enum SimulateError {
     /// Neither files nor a server were given.
     #[error("no input: use -f FILE or --from-server")]
     NoObjects,
@@ -53,24 +53,24 @@ impl Target for Simulator {
     }
 
     fn put(&mut self, object: Object<'_>) -> Result<(), serde_json::Error> {
-        self.add_object(object)
+        self.add(object)
     }
 }
 
 /// Runs the simulation and prints its result.
-pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), CommandError> {
+pub(super) async fn run(args: SimulateArgs) -> Result<(), CommandError> {
     let client = if args.from_server {
-        Some(cluster::connect_as_kubectl(&args.place, Watched::default()).await?)
+        Some(cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?)
     } else {
         None
     };
     let mut simulator = load_simulator(&args, client.as_ref()).await?;
-    simulator.input().snapshot().index.options = flags.endpoints.options();
-    simulator.input().set_node_port_range(flags.service_node_port_range);
+    simulator.input().snapshot().index.options = args.endpoints.options();
+    simulator.input().set_node_port_range(args.service_node_port_range);
     let filter = ServiceFilter { namespace: args.namespace, selector: args.selector };
     let progress = Progress::new("Services planned");
     let (simulation, check_report) =
-        simulator.run_and_check(&filter, jiff::Timestamp::now().as_second(), &|| progress.add(1));
+        simulator.run(&filter, jiff::Timestamp::now().as_second(), &|| progress.add(1));
     drop(progress);
     let paint = Paint::of(args.color);
     let text = || {
@@ -79,7 +79,7 @@ pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), 
     };
     let report = Report { simulation: &simulation, findings: &check_report.findings };
     to_stdout(&format_output(args.output, &report, text)).map_err(CommandError::Output)?;
-    if flags.fail_on.is_met(&check_report) { Err(SimulateError::Findings.into()) } else { Ok(()) }
+    if args.fail_on.is_met(&check_report) { Err(SimulateError::Findings.into()) } else { Ok(()) }
 }
 
 async fn load_simulator(
@@ -92,7 +92,7 @@ async fn load_simulator(
         None => (Snapshot::new(Subject::All), "default"),
     };
     let input = Input::new(snapshot, args.namespace.as_deref().unwrap_or(namespace));
-    let mut simulator = Simulator::with_input(input, args.set.clone(), args.max_endpoints_per_slice.get());
+    let mut simulator = Simulator::new(input, args.set.clone(), args.max_endpoints_per_slice.get());
     if let Some(client) = client {
         load::whole_cluster(client, &mut simulator).await?;
     }

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use service_client::source::printable;
-use service_controllers::simulate::Simulation;
-use service_controllers::simulate::report::{Step, Totals, Write};
-use service_controllers::words::counted;
+use service_controllers_diagnostics::simulate::Simulation;
+use service_controllers_diagnostics::simulate::report::{Step, Totals, Write};
+use service_controllers_diagnostics::words::counted;
 
 use crate::paint::{Paint, Style};
 

@@ -7,9 +7,9 @@ use http::{Method, Request, header::CONTENT_TYPE};
 use kube::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
+use service_client::error::{single_line, with_causes};
+use service_client::objects::stored;
 use service_client::source::{Fetched, Item, Query, fetch};
-use service_controllers::error::{in_a_line, with_causes};
-use service_controllers::objects::stored;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -61,7 +61,7 @@ impl Rejection {
 
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "status {}: {}", self.code, in_a_line(&self.message))
+        write!(f, "status {}: {}", self.code, single_line(&self.message))
     }
 }
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use http::Method;
 use serde_json::{Value as Json, json};
+use service_client::keys::ZONE;
 use service_client::source::Query;
-use service_controllers::keys::ZONE;
-use service_controllers::probe::{Task, Template};
+use service_controllers_diagnostics::probe::{Task, Template};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 

@@ -10,7 +10,7 @@ use http::{Request, Response, header::WARNING};
 use kube::Client;
 use kube::client::Body;
 use parking_lot::Mutex;
-use service_controllers::webhook::CLAIM_NOT_WRITTEN;
+use service_controllers_allocation::webhook::CLAIM_NOT_WRITTEN;
 use tower::service_fn;
 
 use super::outcome::{Outcome, Stop};

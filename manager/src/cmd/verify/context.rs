@@ -1,7 +1,7 @@
 //! The state that the steps of one `verify` run share.
 
 use serde_json::Value as Json;
-use service_controllers::probe::Template;
+use service_controllers_diagnostics::probe::Template;
 use tokio::sync::OnceCell;
 
 use super::api::{Api, name_of};

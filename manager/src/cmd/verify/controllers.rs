@@ -7,9 +7,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use service_controllers_runtime::controller::Controller;
+
 use super::api::Api;
 use super::outcome::{Outcome, Stop};
-use crate::args::Controller;
 
 /// The minimum time to wait for a controller's first response in a lab, where a separate `run` process may still be starting.
 ///

@@ -3,11 +3,12 @@
 use serde_json::Value as Json;
 use service_allocators::NodePortRange;
 use service_client::source::Query;
+use service_controllers_runtime::controller::Controller;
 
 use super::api::{Api, items, name_of, text};
 use super::outcome::Outcome;
 use super::permissions::is_allowed;
-use crate::args::{Controller, ControllerSelection};
+use crate::args::ControllerSelection;
 use crate::cmd::components::{self, STATIC_POD_NAMESPACE, STATIC_POD_SELECTOR};
 
 pub(super) const CONTROLLERS: &str = components::CONTROLLERS.name;
@@ -29,8 +30,6 @@ const WORKLOADS: &[(&str, &str)] = &[
     ("deployments", LOAD_BALANCER),
     ("deployments", "service-shadow"),
     ("deployments", WEBHOOK),
-    // The webhook was a StatefulSet before release 0.4.0.
-    ("statefulsets", WEBHOOK),
 ];
 
 pub(super) struct Installed {
@@ -116,11 +115,7 @@ pub(super) async fn workloads(api: &Api) -> Outcome<Vec<Json>> {
         let all = Query::list(format!("/apis/apps/v1/{resource}"));
         let named: Vec<Json> =
             api.list(all.selected("fieldSelector", &format!("metadata.name={name}"))).await?;
-        // The chart scales the webhook's StatefulSet to zero once the Deployment has replaced it.
-        let has_successor =
-            *resource == "statefulsets" && found.iter().any(|workload| name_of(workload) == *name);
-        found
-            .extend(named.into_iter().filter(|workload| !has_successor || workload["spec"]["replicas"] != 0));
+        found.extend(named);
     }
     Ok(found)
 }
@@ -170,6 +165,6 @@ mod tests {
     #[case(json!({"args": ["--controllers=*"], "env": [{"name": "SCM_CONTROLLERS", "value": "none"}]}), true)]
     #[case(json!({"envFrom": [{"configMapRef": {"name": "flags"}}]}), false)]
     fn the_controllers_of_a_pod_are_read_as_run_reads_them(#[case] container: Json, #[case] expected: bool) {
-        assert_eq!(runs(&json!({"spec": {"containers": [container]}}), Controller::EndpointSlice), expected);
+        assert_eq!(runs(&json!({"spec": {"containers": [container]}}), Controller::Slices), expected);
     }
 }

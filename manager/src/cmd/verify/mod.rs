@@ -22,8 +22,9 @@ mod workload;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use service_client::bounded::bounded_by;
+use service_client::bounded::bounded;
 use service_client::source::printable;
+use service_controllers_runtime::controller::Controller;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -36,12 +37,11 @@ use self::outcome::{Outcome, Stop, comma_separated};
 use self::report::{Report, StepReport, Verdict};
 use self::steps::{STEPS, Step};
 use super::probe::progress;
-use crate::args::{ColorMode, Controller, ExplainFormat, VerifyArgs, VerifyFormat};
-use crate::cluster::{self, ClusterError, Watched};
+use crate::args::{ColorMode, OutputFormat, VerifyArgs, VerifyFormat, controllers::NAMESPACE};
+use crate::cluster::{self, ClientHooks, ClusterError};
 use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 use crate::shutdown;
-use crate::trace::{self, TraceError};
 
 /// kube-apiserver gives up on a write after 34 s. This timeout is longer, so a request that has timed out cannot still create an object.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
@@ -51,8 +51,6 @@ const NAMESPACE_REMOVAL_IN_A_LAB: Duration = Duration::from_secs(3);
 /// Why the run could not start or finish.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VerifyError {
-    #[error(transparent)]
-    Trace(#[from] TraceError),
     #[error("there is no step {:?}; the steps are {}", .0, comma_separated(STEPS.iter().map(|step| step.name)))]
     UnknownStep(String),
     #[error("the step {step} {reason}")]
@@ -73,7 +71,6 @@ pub(crate) enum VerifyError {
 
 /// Prints the results and returns whether no step failed.
 pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
-    trace::start(&args.logging, true, None)?;
     if args.cleanup {
         scratch::remove_killed_runs(&connect(args).await?, &args.labels).await?;
         return Ok(true);
@@ -87,8 +84,8 @@ pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
     }
     match args.output {
         VerifyFormat::Text => {}
-        VerifyFormat::Json => to_stdout(&format_output(ExplainFormat::Json, &report, String::new))?,
-        VerifyFormat::Yaml => to_stdout(&format_output(ExplainFormat::Yaml, &report, String::new))?,
+        VerifyFormat::Json => to_stdout(&format_output(OutputFormat::Json, &report, String::new))?,
+        VerifyFormat::Yaml => to_stdout(&format_output(OutputFormat::Yaml, &report, String::new))?,
         VerifyFormat::Junit => to_stdout(&report.junit())?,
     }
     result.map(|()| report.failed == 0)
@@ -96,10 +93,10 @@ pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
 
 /// Connects to the cluster. The returned `Api` ignores signals, because they must not interrupt the clean-up.
 async fn connect(args: &VerifyArgs) -> Result<Api, ClusterError> {
-    let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
+    let client = cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?;
     let claim_warning = ClaimWarning::default();
     Ok(Api {
-        client: bounded_by(&claim_warning.observe(&client), REQUEST_TIMEOUT),
+        client: bounded(&claim_warning.observe(&client), REQUEST_TIMEOUT),
         claim_warning,
         timeout: args.timeout,
         interrupted: CancellationToken::new(),
@@ -249,18 +246,17 @@ async fn clean_up(
 ) -> Result<(), VerifyError> {
     let removed = api.retry_on_any_error(async || scratch::remove(api, name).await).await;
     removed.map_err(|source| VerifyError::Cleanup { namespace: name.to_owned(), source })?;
-    let wait = async |collection: &str, timeout: Duration, controller: Controller| {
+    let wait = async |collection: &str, timeout: Duration, controller: &str| {
         if let Err(error) = api.with_timeout(timeout).wait_until_gone(&format!("{collection}/{name}")).await {
-            let controller = controller.name();
             progress(&format!(
                 "warning: the cluster has not finished the clean-up, which needs {controller}: {error}"
             ));
         }
     };
     let timeout = if installed.is_lab { api.timeout.min(NAMESPACE_REMOVAL_IN_A_LAB) } else { api.timeout };
-    wait(NAMESPACES, timeout, Controller::Namespace).await;
+    wait(NAMESPACES, timeout, NAMESPACE).await;
     if args.service_cidrs {
-        wait(SERVICE_CIDRS, api.timeout, Controller::ServiceCidr).await;
+        wait(SERVICE_CIDRS, api.timeout, Controller::Cidrs.name()).await;
     }
     Ok(())
 }

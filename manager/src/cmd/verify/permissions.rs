@@ -19,7 +19,6 @@ const COMMON: &[Permission] = &[
     (&["list"], "servicepools.service-control-plane.io"),
     (&["list"], "nodeportranges.service-control-plane.io"),
     (&["list"], "deployments.apps"),
-    (&["list"], "statefulsets.apps"),
     (&["list"], "daemonsets.apps"),
     (&["list"], "mutatingwebhookconfigurations.admissionregistration.k8s.io"),
     (&["get"], "clusterrolebindings.rbac.authorization.k8s.io"),

@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::{Kind, Value, values_of};
 use service_client::source::Query;
+use service_controllers_runtime::controller::Controller;
 
 use super::api::{Api, NAMESPACES, Response, items, name_of, text};
 use super::controllers::Controllers;
 use super::outcome::{Outcome, Stop, ensure};
 use super::scratch::RUN_LABEL;
-use crate::args::Controller;
 
 /// The label that selects the pods of one step. The usual label `app` is not used, because a policy may dictate the value of `app`.
 pub(super) const STEP_LABEL: &str = "service-control-plane.io/verify-step";
@@ -112,7 +112,7 @@ impl<'a> Services<'a> {
         let service = if check_allocated(service).is_ok() {
             service.clone()
         } else {
-            self.controllers.wait_for(Controller::ServiceAllocation, reread).await?
+            self.controllers.wait_for(Controller::Allocation, reread).await?
         };
         self.used.lock().extend(values(&service));
         Ok(service)

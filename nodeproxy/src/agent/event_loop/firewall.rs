@@ -19,7 +19,7 @@ use crate::{
 /// A node that was served from the table `kube-proxy` may have been running without a chain. A new jump to that chain must go below the
 /// existing rules. At the top, the jump would bypass the bans and network policies that are in force.
 pub(super) struct Firewall {
-    /// Whether the node was served without `KUBE-FORWARD`: by release 0.4.0 of this proxy, or in mode `nftables`.
+    /// Whether the node was served without `KUBE-FORWARD`: in mode `nftables`, or by a proxy that did not write the chain.
     appends_forward_jump: bool,
     /// The families that may have been served without `KUBE-NODEPORTS`, until that chain has been written.
     upgraded_families: Vec<Family>,
@@ -60,8 +60,8 @@ fn health_ports_of(service: &ServiceInfo) -> Option<Vec<(Family, u16)>> {
 impl Agent {
     pub(super) fn maintains_firewall(&self) -> bool {
         self.settings.proxy_name.is_none()
-            && self.options.forward_chain
-            && self.options.backend == Backend::Nftables
+            && self.settings.forward_chain
+            && self.settings.backend == Backend::Nftables
     }
 
     /// Whether one of the changed Services has gained, changed or lost a health check node port.
@@ -85,7 +85,7 @@ impl Agent {
         for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
         {
             let table = FilterTable::of(family).await;
-            let forward = FilterChain::Forward { mark: self.settings.rules.mark };
+            let forward = FilterChain::Forward { mark: self.rules.mark };
             for (chain, is_upgrade) in [
                 (forward, is_startup && firewall.appends_forward_jump),
                 (firewall.node_ports_chain(family), firewall.upgraded_families.contains(&family)),

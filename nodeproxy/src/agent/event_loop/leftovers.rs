@@ -7,7 +7,7 @@ use super::{Agent, takeover::Takeover};
 use crate::{
     handover::Role,
     migrate::{Drain, DrainError},
-    sync::Known,
+    sync::PlanInputs,
 };
 
 /// The time between two steps of a drain.
@@ -21,7 +21,7 @@ impl Agent {
         if self.settings.proxy_name.is_some() {
             return;
         }
-        match Drain::find(&self.options.ipvs, self.drain.as_ref()) {
+        match Drain::find(&self.settings.ipvs, self.drain.as_ref()) {
             Ok(drain) => self.drain = drain,
             Err(error) => self.report_drain(Err(error)),
         }
@@ -37,16 +37,16 @@ impl Agent {
             return;
         }
         let Some(drain) = &mut self.drain else { return };
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
         let has_replaced_kube_proxy = self.handover.role() == Role::Serving
             && self.takeover != Takeover::Partial
             && self.first_synced_at.is_some()
             && !self.families_to_migrate.iter().any(|family| self.cluster.has_services(*family));
-        let protected = drain.protect(known);
+        let protected = drain.protect(inputs);
         // A drain ends immediately if its protective rules are missing. So the drain does not advance after a kernel error, which may only
         // be an interrupted read.
         let must_retry = matches!(protected, Err(DrainError::Kernel(_)));
-        let ended = if has_replaced_kube_proxy && !must_retry { drain.advance(known) } else { Ok(false) };
+        let ended = if has_replaced_kube_proxy && !must_retry { drain.advance(inputs) } else { Ok(false) };
         if matches!(ended, Ok(true)) {
             self.drain = None;
         }

@@ -23,7 +23,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    AgentError, Options, Settings,
+    AgentError, Settings,
     backend::Dataplane,
     listeners::Listeners,
     local,
@@ -35,14 +35,14 @@ use super::{
 use crate::{
     addresses,
     config::{NodePortAddresses, NodeView, RuleSettings},
-    conntrack::{Cleaner, Front, UdpServices},
+    conntrack::{Cleaner, FrontendAddress, UdpServices},
     endpoint::ServiceKey,
     handover::{EXIT_LIMIT, Handover, Role, Search},
-    health::{Health, HealthPorts, Wanted},
-    metrics::Series,
+    health::{DesiredPort, Health, HealthPorts},
+    metrics::Metrics,
     migrate::{self, Drain},
-    sync::{Known, Report},
-    track::{Cluster, Seen, Touched},
+    sync::{PlanInputs, Report},
+    track::{Cluster, Touched, WatchEvent},
 };
 use firewall::Firewall;
 use takeover::Takeover;
@@ -56,9 +56,8 @@ const BIND_RETRY: Duration = Duration::from_secs(1);
 pub(super) struct Agent {
     client: Client,
     settings: Settings,
-    options: Options,
-    /// `settings.rules` as configured, before the options and the Node's addresses are applied.
-    configured_rules: RuleSettings,
+    /// The settings of the rules on this node, which depend on its addresses.
+    rules: RuleSettings,
     handover: Handover,
     /// The role that the ports and the data plane are set up for.
     role: Role,
@@ -70,7 +69,7 @@ pub(super) struct Agent {
     dataplane: Dataplane,
     health: Health,
     health_ports: HealthPorts,
-    series: Series,
+    metrics: Metrics,
     reporter: Reporter,
     cleaner: Cleaner,
     udp: UdpServices,
@@ -102,23 +101,22 @@ impl Agent {
     pub(super) async fn new(
         client: Client,
         settings: Settings,
-        options: Options,
         health: Health,
-        series: Series,
+        metrics: Metrics,
         listeners: Listeners,
         runtime: &Handle,
     ) -> Result<Self, AgentError> {
-        let observer = series.clone();
+        let observer = metrics.clone();
         let observe = move |family, deleted, took| observer.conntrack_cleaned(family, deleted, took);
-        let dataplane = Dataplane::open(&settings, &options).await?;
+        let dataplane = Dataplane::open(&settings).await?;
         Ok(Self {
-            cluster: options.empty_cluster(&settings),
+            cluster: settings.empty_cluster(),
             node: NodeView::default(),
-            configured_rules: settings.rules.clone(),
+            rules: settings.rules.clone(),
             handover: Handover::new(
                 settings.proxy_name.clone(),
                 &settings.families,
-                options.backend,
+                settings.backend,
                 Search::new(settings.health, settings.metrics),
                 runtime.clone(),
             ),
@@ -126,10 +124,10 @@ impl Agent {
             takeover: Takeover::Unchecked,
             listeners,
             port_handback: PortHandback::default(),
-            health_ports: HealthPorts::new(health.clone()).with_runtime(runtime.clone()),
-            reporter: Reporter::new(client.clone(), settings.node_name.clone(), series.metrics.clone()),
-            cleaner: Cleaner::with_observer(&settings.families, observe).map_err(AgentError::Thread)?,
-            udp: UdpServices::in_mode(options.mode),
+            health_ports: HealthPorts::new(health.clone(), runtime.clone()),
+            reporter: Reporter::new(client.clone(), settings.node_name.clone(), metrics.clone()),
+            cleaner: Cleaner::start(&settings.families, observe).map_err(AgentError::Thread)?,
+            udp: UdpServices::in_mode(settings.mode),
             synced: Synced::default(),
             changed_services: BTreeSet::new(),
             is_full_sync: true,
@@ -145,16 +143,14 @@ impl Agent {
             firewall: Firewall::new(&settings.families),
             client,
             settings,
-            options,
             dataplane,
             health,
-            series,
+            metrics,
         })
     }
 
     pub(super) async fn run(&mut self, shutdown: &CancellationToken) -> Result<(), AgentError> {
-        let mut inputs =
-            pin!(watches(&self.client, &self.settings, self.series.metrics.watches_failing.clone()));
+        let mut inputs = pin!(watches(&self.client, &self.settings, self.metrics.watches_failing.clone()));
         let [mut resync, mut rebind] = [self.settings.sync_period, BIND_RETRY].map(|period| {
             let mut timer = interval(period);
             timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -250,16 +246,19 @@ impl Agent {
     fn handle_input(&mut self, input: Input) {
         self.synced.record(&input);
         let touched = match input {
-            Input::Service(seen) => {
-                let touched = self.cluster.on_service(self.options.drop_ignored_fields(seen));
-                self.series.services.add(touched.services.len());
+            Input::Service(event) => {
+                let touched = self.cluster.on_service(self.settings.drop_ignored_fields(event));
+                self.metrics.services.add(touched.services.len());
                 touched
             }
-            Input::Slice(seen) => {
-                let family =
-                    if let Seen::Object(slice) = &seen { Family::parse(&slice.address_type) } else { None };
-                let trigger = watches::trigger_time(&seen);
-                let touched = self.cluster.on_slice(seen);
+            Input::Slice(event) => {
+                let family = if let WatchEvent::Object(slice) = &event {
+                    Family::parse(&slice.address_type)
+                } else {
+                    None
+                };
+                let trigger = watches::trigger_time(&event);
+                let touched = self.cluster.on_slice(event);
                 // A relist repeats old trigger times, so times before `first_synced_at` are ignored. The comparison uses whole seconds,
                 // which is the resolution of trigger times.
                 if let Some(first_synced_at) = self.first_synced_at
@@ -269,15 +268,15 @@ impl Agent {
                         family.zip(trigger.filter(|time| time.as_second() >= first_synced_at.as_second())),
                     );
                 }
-                self.series.endpoints.add(touched.services.len());
+                self.metrics.endpoints.add(touched.services.len());
                 touched
             }
-            Input::Node(seen) => {
-                let mut touched = self.cluster.on_node(seen);
+            Input::Node(event) => {
+                let mut touched = self.cluster.on_node(event);
                 touched.everything |= self.update_node_view();
                 touched
             }
-            Input::Cidr(seen) => self.cluster.on_cidr(seen),
+            Input::Cidr(event) => self.cluster.on_cidr(event),
             Input::NoCidrs { .. } => return,
         };
         self.mark_changed(touched);
@@ -295,22 +294,22 @@ impl Agent {
             return;
         }
         self.is_full_sync |= touched.everything;
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        self.dataplane.touch(&touched, known);
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+        self.dataplane.touch(&touched, inputs);
         self.changed_services.extend(touched.services);
-        self.series.record_queued();
+        self.metrics.record_queued();
     }
 
     /// Updates the planner's view of the node, and returns whether a change of its interfaces affects the rules.
     fn update_node_view(&mut self) -> bool {
         let mut info = self.cluster.node().cloned().unwrap_or_default();
-        info.addresses.splice(0..0, self.options.node_ip);
+        info.addresses.splice(0..0, self.settings.node_ip);
         // A recreated Node has no addresses at first, but the machine still has them.
         if info.addresses.is_empty() {
             info.addresses.clone_from(&self.node.info.addresses);
         }
-        let primary_only = self.settings.rules.node_port_addresses == NodePortAddresses::Primary;
-        self.settings.rules = self.options.rules(&self.configured_rules, &info);
+        let primary_only = self.rules.node_port_addresses == NodePortAddresses::Primary;
+        self.rules = self.settings.rules_on(&info);
         self.node.info = info;
         let changed = match addresses::of_interfaces() {
             Ok(mut found) => {
@@ -334,8 +333,8 @@ impl Agent {
     }
 
     fn node_problem(&self) -> Option<NodeProblem> {
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        NodeProblem::of(known).filter(|_| self.synced.node)
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+        NodeProblem::of(inputs).filter(|_| self.synced.node)
     }
 
     /// Returns the problem of the Node that keeps the proxy from being ready, if any.
@@ -356,8 +355,8 @@ impl Agent {
         let may_write =
             |role: Role| role == Role::Suspecting || (role.writes_rules() && !shutdown.is_cancelled());
         while self.dataplane.has_work() && may_write(self.handover.role()) {
-            let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-            let step = self.dataplane.step(known).await;
+            let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+            let step = self.dataplane.step(inputs).await;
             stepped = true;
             // Lets the task that waits for signals run.
             tokio::task::yield_now().await;
@@ -369,8 +368,7 @@ impl Agent {
             }
         }
         self.last_sync = Some(Instant::now());
-        // `put_right` counts the repairs of rules that another program had changed.
-        self.is_full_sync |= report.put_right > 0;
+        self.is_full_sync |= report.repairs > 0;
         self.report(&report);
         if !stepped || !self.handover.role().writes_rules() {
             return;
@@ -387,12 +385,12 @@ impl Agent {
         for (family, trigger) in
             self.trigger_times.extract_if(.., |(family, _)| !self.lagging_families.contains(family))
         {
-            self.series.programmed(family, now.duration_since(trigger).as_secs_f64().max(0.0));
+            self.metrics.programmed(family, now.duration_since(trigger).as_secs_f64().max(0.0));
         }
         // Only a synced IPv4 table has the rule that makes route_localnet safe.
         if !self.lagging_families.contains(&Family::V4)
             && !std::mem::replace(&mut self.sysctls_applied, true)
-            && let Err(error) = self.options.sysctls.apply()
+            && let Err(error) = self.settings.sysctls.apply()
         {
             tracing::warn!(%error, "sysctls were not applied; set them on the node, or run --init-only in a privileged init container");
         }
@@ -413,7 +411,7 @@ impl Agent {
         self.after_sync().await;
         if self.lagging_families.is_empty() {
             self.reporter.log_recovery();
-            self.series.record_sync(took, full);
+            self.metrics.record_sync(took, full);
             let is_first_sync = !self.health.is_ready();
             self.health.updated();
             if is_first_sync {
@@ -450,18 +448,10 @@ impl Agent {
         if families.is_empty() || !is_replaced || self.handover.role() != Role::Serving {
             return;
         }
-        let backend = Some(self.options.backend);
+        let backend = Some(self.settings.backend);
         let result = match &self.settings.proxy_name {
-            None => migrate::remove_previous_rules(&families, backend, self.maintains_firewall()).await,
-            Some(name) => {
-                let mut result = migrate::remove_named_rules(&families, name, backend).await;
-                // In release 0.1, a proxy with `--service-proxy-name` wrote to the main proxy's table.
-                if self.handover.main_table_is_unused().await {
-                    result = result
-                        .and(families.iter().try_for_each(|family| migrate::remove_table(*family, None)));
-                }
-                result
-            }
+            None => migrate::remove_rules(&families, backend, self.maintains_firewall()).await,
+            Some(name) => migrate::remove_named_rules(&families, name, backend).await,
         };
         match result {
             Ok(()) => self.families_to_migrate.retain(|family| !families.contains(family)),
@@ -481,26 +471,26 @@ impl Agent {
             let ports_without_local_endpoints = service
                 .map(|service| local::ports_without_local_endpoints(service, slices, &self.node.info))
                 .unwrap_or_default();
-            self.series.count_unserved_ports(
+            self.metrics.count_unserved_ports(
                 &self.ports_without_local_endpoints.remove(&key).unwrap_or_default(),
                 -1,
             );
-            self.series.count_unserved_ports(&ports_without_local_endpoints, 1);
+            self.metrics.count_unserved_ports(&ports_without_local_endpoints, 1);
             if !ports_without_local_endpoints.is_empty() {
                 self.ports_without_local_endpoints.insert(key.clone(), ports_without_local_endpoints);
             }
-            let mut wanted = service.and_then(|service| local::health_port(service, slices));
-            for (family, count) in wanted.iter_mut().flat_map(|wanted| &mut wanted.endpoints) {
+            let mut desired = service.and_then(|service| local::health_port(service, slices));
+            for (family, count) in desired.iter_mut().flat_map(|desired| &mut desired.endpoints) {
                 if self.lagging_families.contains(family) {
                     *count = self.health_ports.reported_count(&key, *family);
                 }
             }
-            let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-            self.reporter.check_pod_ranges(known, &key, &self.settings.families);
-            self.reporter.check_scheduler(&self.cluster, &key, self.options.backend);
-            self.set_health_port(&key, wanted).await;
+            let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+            self.reporter.check_pod_ranges(inputs, &key, &self.settings.families);
+            self.reporter.check_scheduler(&self.cluster, &key, self.settings.backend);
+            self.set_health_port(&key, desired).await;
         }
-        self.udp.mark_possibly_stale(self.dataplane.take_removed_fronts());
+        self.udp.mark_possibly_stale(self.dataplane.take_removed_frontends());
         if full {
             // Check every UDP Service, because flows that began while their rule was missing have conntrack entries without NAT.
             self.udp.mark_all_possibly_stale();
@@ -508,32 +498,32 @@ impl Agent {
         let mut stale = self.udp.take_stale();
         // Postpone the flows of an IP family that is not synced yet. If a conntrack entry were deleted before the rule changes, the old
         // rule would send the flow to the old endpoint again.
-        let postponed = stale.extract_if(.., |front, _| {
-            self.lagging_families.contains(&match front {
-                Front::Address(ip, _) => Family::of(*ip),
-                Front::NodePort(family, _) => *family,
+        let postponed = stale.extract_if(.., |frontend, _| {
+            self.lagging_families.contains(&match frontend {
+                FrontendAddress::Address(ip, _) => Family::of(*ip),
+                FrontendAddress::NodePort(family, _) => *family,
             })
         });
-        self.udp.mark_possibly_stale(postponed.map(|(front, _)| front));
+        self.udp.mark_possibly_stale(postponed.map(|(frontend, _)| frontend));
         if !stale.is_empty() {
             let interfaces = addresses::of_interfaces().unwrap_or_default();
             self.cleaner.clean(stale, interfaces.iter().chain(&self.node.info.addresses).copied().collect());
         }
     }
 
-    async fn set_health_port(&mut self, key: &ServiceKey, wanted: Option<Wanted>) {
+    async fn set_health_port(&mut self, key: &ServiceKey, desired: Option<DesiredPort>) {
         if !self.role.holds_health_ports() {
             return;
         }
-        let (node, rules) = (&self.node, &self.settings.rules);
+        let (node, rules) = (&self.node, &self.rules);
         let had_failed = self.health_ports.has_failed(key);
-        let result = self.health_ports.set(key, wanted, |family| node.node_port_ips(rules, family)).await;
+        let result = self.health_ports.set(key, desired, |family| node.node_port_ips(rules, family)).await;
         if let Err((address, error)) = result
             && !had_failed
         {
             self.reporter.health_port_failed(&self.cluster, key, address, &error);
         }
-        self.series.metrics.health_ports_failed.set(i64::try_from(self.health_ports.failures()).unwrap_or(0));
+        self.metrics.health_ports_failed.set(i64::try_from(self.health_ports.failures()).unwrap_or(0));
     }
 
     /// The periodic check for changes that no watch reports.
@@ -553,12 +543,12 @@ impl Agent {
         let everything = self.update_node_view();
         self.mark_changed(Touched { everything, ..Touched::default() });
         if self.dataplane.is_settled() {
-            self.series.up_to_date();
+            self.metrics.up_to_date();
         }
         let unusable: u32 = (self.cluster.services())
             .filter_map(|(key, _)| self.cluster.slices(key))
             .flat_map(|slices| slices.values().map(|slice| slice.unusable))
             .sum();
-        self.series.metrics.unusable_endpoints.set(unusable.into());
+        self.metrics.unusable_endpoints.set(unusable.into());
     }
 }

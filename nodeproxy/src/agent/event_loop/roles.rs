@@ -7,7 +7,7 @@ use crate::{
     agent::{AgentError, backend::Dataplane, port_handback::PortHandback},
     conntrack::UdpServices,
     handover::Role,
-    sync::Known,
+    sync::PlanInputs,
 };
 
 impl Agent {
@@ -25,12 +25,12 @@ impl Agent {
                 Role::Waiting => self.health_ports.forget_failures(),
                 _ => self.port_handback.close(&mut self.health_ports, self.settings.min_sync_period),
             }
-            self.series.metrics.health_ports_failed.set(0);
+            self.metrics.health_ports_failed.set(0);
         }
         self.listeners.apply_role(role)?;
         if role == Role::Waiting || before == Role::Waiting {
             self.health.set_standby(role == Role::Waiting);
-            self.series.waiting.set((role == Role::Waiting).into());
+            self.metrics.waiting.set((role == Role::Waiting).into());
             self.forget_rules().await?;
         }
         if role.holds_health_ports() && !before.holds_health_ports() {
@@ -59,21 +59,21 @@ impl Agent {
 
     /// Returns to the state before the first sync.
     async fn forget_rules(&mut self) -> Result<(), AgentError> {
-        self.dataplane = Dataplane::open(&self.settings, &self.options).await?;
+        self.dataplane = Dataplane::open(&self.settings).await?;
         self.first_synced_at = None;
         self.last_sync = None;
         self.sysctls_applied = false;
         self.takeover = Takeover::Unchecked;
         self.health.set_obstacle(None);
         self.reporter.forget_repairs();
-        self.udp = UdpServices::in_mode(self.options.mode);
+        self.udp = UdpServices::in_mode(self.settings.mode);
         self.lagging_families.clear();
         self.trigger_times.clear();
         // Some of these Services may be deleted before the next sync. Marking them as changed makes that sync close their health check
         // node ports.
         self.changed_services
             .extend(self.health_ports.services().chain(self.ports_without_local_endpoints.keys()).cloned());
-        self.series.metrics.refused.set(0);
+        self.metrics.rejected.set(0);
         self.update_node_view();
         Ok(())
     }
@@ -84,10 +84,10 @@ impl Agent {
         if self.takeover == Takeover::Unchecked {
             self.check_takeover().await;
         }
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
         for key in std::mem::take(&mut self.changed_services) {
-            self.reporter.check_pod_ranges(known, &key, &self.settings.families);
-            self.series.count_unserved_ports(
+            self.reporter.check_pod_ranges(inputs, &key, &self.settings.families);
+            self.metrics.count_unserved_ports(
                 &self.ports_without_local_endpoints.remove(&key).unwrap_or_default(),
                 -1,
             );
@@ -99,13 +99,13 @@ impl Agent {
 
     pub(super) async fn retry_health_ports(&mut self) {
         if self.role.holds_health_ports() {
-            let failed_ports = self.health_ports.again();
-            for (key, wanted) in failed_ports {
-                self.set_health_port(&key, Some(wanted)).await;
+            let failed_ports = self.health_ports.failed_ports();
+            for (key, desired) in failed_ports {
+                self.set_health_port(&key, Some(desired)).await;
             }
         } else {
-            let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-            self.port_handback.reopen(&mut self.health_ports, known).await;
+            let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+            self.port_handback.reopen(&mut self.health_ports, inputs).await;
         }
     }
 

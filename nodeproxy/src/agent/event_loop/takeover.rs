@@ -6,7 +6,7 @@ use crate::{
         overlaps,
         preflight::{closed_addresses, node_warnings, replacement},
     },
-    sync::Known,
+    sync::PlanInputs,
 };
 
 /// The progress of replacing the previous proxy.
@@ -26,8 +26,8 @@ impl Agent {
     /// Checks the kernel and the Node while another proxy serves the node. `/startupz` passes only if both are usable.
     pub(super) async fn check_takeover(&mut self) {
         self.log_node_warnings().await;
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        let obstacle = self.dataplane.check_support(known).await.err().map(|error| error.to_string());
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+        let obstacle = self.dataplane.check_support(inputs).await.err().map(|error| error.to_string());
         if let Some(obstacle) = &obstacle {
             self.reporter.warn_once(format!(
                 "this proxy cannot take over, so do not stop the other proxy: {obstacle}"
@@ -36,7 +36,7 @@ impl Agent {
         } else if self.node_readiness_problem().is_some() {
             self.takeover = Takeover::Impossible;
         } else {
-            if self.options.sysctls.are_read_only() {
+            if self.settings.sysctls.are_read_only() {
                 tracing::info!(
                     "this container cannot set sysctls, and a reboot resets the values that kube-proxy has set; unless an init container \
                      runs --init-only, as the chart's does by default, add them to /etc/sysctl.d"
@@ -75,22 +75,22 @@ impl Agent {
 
     /// Logs warnings about the node's setup. Call this before the first sync, while the previous proxy's rules are still on the node.
     pub(super) async fn log_node_warnings(&mut self) {
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        for warning in node_warnings(known, &self.settings, &self.options).await {
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+        for warning in node_warnings(inputs, &self.settings).await {
             self.reporter.warn_once(warning);
         }
-        if let Some(addresses) = closed_addresses(known, &self.settings, &self.options).await {
+        if let Some(addresses) = closed_addresses(inputs, &self.settings).await {
             self.reporter.warn_of_closed_addresses(&addresses);
         }
     }
 
     /// Logs the overlaps of ServiceCIDRs. This is repeated because a ServiceCIDR, or the Node's pod range, can be added at any time.
     pub(super) fn log_overlap_warnings(&mut self) {
-        if !overlaps::drops_service_ranges(&self.settings, &self.options) {
+        if !overlaps::drops_service_ranges(&self.settings) {
             return;
         }
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        for warning in overlaps::warnings(known) {
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+        for warning in overlaps::warnings(inputs) {
             self.reporter.warn_once(warning);
         }
     }
@@ -98,8 +98,8 @@ impl Agent {
     /// Logs warnings about firewalls. This is repeated because a firewall, or a Service with a health check node port, can appear at any
     /// time.
     pub(super) async fn log_firewall_warnings(&mut self) {
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        let Some(mut replacement) = replacement(known, &self.settings, &self.options) else { return };
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+        let Some(mut replacement) = replacement(inputs, &self.settings) else { return };
         replacement.opens_health_ports &= !self.firewall.has_failed;
         for warning in replacement.firewall_warnings().await {
             self.reporter.warn_once(warning);

@@ -16,12 +16,14 @@ use crate::{
     migrate::netlink::has_chain,
     nft::{
         model::{
-            Base, BaseKind, Chain, Container, Element, Hook, Key, Op, PRIORITY_DSTNAT, PRIORITY_SRCNAT, Rule,
+            Base, BaseKind, Chain, Container, Element, Hook, Key, PRIORITY_DSTNAT, PRIORITY_SRCNAT, Rule,
             Side, Statement, Verdict,
         },
         netlink::Netlink,
+        op::Op,
         run::{Kernel as _, RunError},
     },
+    scheduler::Scheduler,
     track::Cluster,
 };
 
@@ -96,7 +98,7 @@ impl Guard {
             .map(|started_at| Chain::new(format!("{START_TIME_PREFIX}{}", started_at.as_second()), []));
         for chain in chains().into_iter().chain(start_time_chain) {
             ops.push(Op::AddChain(chain.clone()));
-            ops.extend(chain.rules.into_iter().map(|rule| Op::AddRule { chain: chain.name.clone(), rule }));
+            ops.extend(Op::rules(&chain, Scheduler::Random));
         }
         let add =
             |container, key, verdict| Op::AddElement(Element { container, key, verdict, comment: None });
@@ -123,10 +125,10 @@ fn chains() -> [Chain; 4] {
         |action| Rule::new([Statement::ConnectionIsNew, is_service_ip(Side::Destination), action]);
     let exceptions = to_service_ip(Statement::ByAddress(Container::ServiceIps.name().into()));
     let node_ports = to_service_ip(Statement::ByPort(Container::ServiceNodePorts.name().into()));
-    let reject = to_service_ip(Statement::Reject).because("close the node's ports on Service addresses");
+    let reject = to_service_ip(Statement::Reject).with_comment("close the node's ports on Service addresses");
     let masquerade =
         Rule::new([Statement::ConnectionIsRewritten, is_service_ip(Side::Source), Statement::Masquerade])
-            .because("other nodes cannot reply to a Service address");
+            .with_comment("other nodes cannot reply to a Service address");
     [
         Chain::new(ALLOW, []),
         Chain {

@@ -11,7 +11,7 @@ use service_api::address::Family;
 use super::plan::Frontend;
 use crate::{
     addresses::{ACKNOWLEDGED, DUMP, from_bytes},
-    conntrack::Front,
+    conntrack::FrontendAddress,
     endpoint::Protocol,
     nft::wire::{
         Socket, SocketError,
@@ -65,9 +65,9 @@ pub(super) fn frontends() -> Result<HashSet<Frontend>, SocketError> {
 
 /// The external IPs and load balancer addresses.
 pub(super) fn external_ips() -> Result<BTreeSet<IpAddr>, SocketError> {
-    let ips = read(&EXTERNAL)?.into_iter().filter_map(|(_, front)| match front {
-        Front::Address(ip, _) => Some(ip),
-        Front::NodePort(..) => None,
+    let ips = read(&EXTERNAL)?.into_iter().filter_map(|(_, frontend)| match frontend {
+        FrontendAddress::Address(ip, _) => Some(ip),
+        FrontendAddress::NodePort(..) => None,
     });
     Ok(ips.collect())
 }
@@ -103,11 +103,11 @@ pub(super) fn remove() -> Result<(), SocketError> {
 fn frontend(entry: &[u8], family: Family, protocol: Option<Protocol>) -> Option<Frontend> {
     let port = u16::from_be_bytes(fixed(entry, ATTR_PORT)?);
     if let Some(protocol) = protocol {
-        return Some((protocol, Front::NodePort(family, port)));
+        return Some((protocol, FrontendAddress::NodePort(family, port)));
     }
     let ip = from_bytes(items(find_attr(entry, ATTR_IP)?).next()?)?;
     let [protocol] = fixed(entry, ATTR_PROTO)?;
-    Some((Protocol::by_number(protocol)?, Front::Address(ip, port)))
+    Some((Protocol::by_number(protocol)?, FrontendAddress::Address(ip, port)))
 }
 
 /// Sends a command about one set, and passes the entries of the response to `each`.
@@ -132,7 +132,7 @@ fn request(
     });
     match result {
         // The set is missing or in use, or the kernel has no ipsets.
-        Err(SocketError::Refused { .. }) => Ok(()),
+        Err(SocketError::Rejected { .. }) => Ok(()),
         result => result,
     }
 }

@@ -29,7 +29,7 @@ use super::{has_nftables, netlink::has_chain};
 use crate::{
     names::IPVS_CANARY,
     nft::{run::RunError, wire::SocketError},
-    sync::Known,
+    sync::PlanInputs,
 };
 use guard::Guard;
 use interface::Interface;
@@ -41,7 +41,6 @@ const LOG_PERIOD: Duration = Duration::from_mins(5);
 
 /// How the virtual servers of kube-proxy's mode `ipvs` are removed.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct DrainSettings {
     /// How long the connections of the virtual servers may continue.
     pub timeout: Duration,
@@ -117,8 +116,8 @@ impl Drain {
     }
 
     /// Writes or repairs the guard table, which closes the node's own ports on the addresses of `kube-ipvs0`.
-    pub(crate) fn protect(&mut self, known: Known<'_>) -> Result<(), DrainError> {
-        let guard = Guard::new(Interface::read()?.service_ips, known.cluster, self.started_at);
+    pub(crate) fn protect(&mut self, inputs: PlanInputs<'_>) -> Result<(), DrainError> {
+        let guard = Guard::new(Interface::read()?.service_ips, inputs.cluster, self.started_at);
         let is_current = self.written_guard.as_ref() == Some(&guard) && guard.is_in_kernel();
         if !is_current && has_nftables() {
             guard.write()?;
@@ -129,8 +128,8 @@ impl Drain {
 
     /// Removes everything that no connection needs, and returns whether the drain has finished. Call this only after the proxy has written
     /// all its rules.
-    pub(crate) fn advance(&mut self, known: Known<'_>) -> Result<bool, DrainError> {
-        let services = Services::new(known);
+    pub(crate) fn advance(&mut self, inputs: PlanInputs<'_>) -> Result<bool, DrainError> {
+        let services = Services::new(inputs);
         if self.started_at.is_none() {
             // kube-proxy may have stopped between creating a virtual server and adding it to an ipset.
             self.frontends.extend(services.frontends());
@@ -155,7 +154,7 @@ impl Drain {
             self.end()?;
             return Ok(true);
         }
-        self.protect(known)?;
+        self.protect(inputs)?;
         if self.last_logged_at.is_none_or(|last_logged_at| last_logged_at.elapsed() >= LOG_PERIOD) {
             self.last_logged_at = Some(Instant::now());
             tracing::info!(

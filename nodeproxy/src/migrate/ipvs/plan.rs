@@ -8,29 +8,29 @@ use std::{
 use service_api::address::Family;
 
 use crate::{
-    conntrack::Front,
-    endpoint::{Place, Protocol, ServiceKey},
+    conntrack::FrontendAddress,
+    endpoint::{EndpointAddress, Protocol, ServiceKey},
     plan::of_port,
-    sync::Known,
+    sync::PlanInputs,
     track::PortInfo,
 };
 
 /// A destination to which clients send: a protocol with either an address and port, or a node port.
-pub(super) type Frontend = (Protocol, Front);
+pub(super) type Frontend = (Protocol, FrontendAddress);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct VirtualServer {
     pub(super) protocol: Protocol,
-    pub(super) address: Place,
+    pub(super) address: EndpointAddress,
 }
 
 impl VirtualServer {
     pub(super) fn as_address(self) -> Frontend {
-        (self.protocol, Front::Address(self.address.ip, self.address.port))
+        (self.protocol, FrontendAddress::Address(self.address.ip, self.address.port))
     }
 
     fn as_node_port(self) -> Frontend {
-        (self.protocol, Front::NodePort(self.address.family(), self.address.port))
+        (self.protocol, FrontendAddress::NodePort(self.address.family(), self.address.port))
     }
 
     pub(super) fn is_node_port(self, frontends: &HashSet<Frontend>, local_ips: &BTreeSet<IpAddr>) -> bool {
@@ -44,7 +44,7 @@ impl VirtualServer {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RealServer {
-    pub(super) address: Place,
+    pub(super) address: EndpointAddress,
     pub(super) weight: u32,
     /// Includes UDP flows and closed connections until they expire.
     pub(super) connections: u32,
@@ -53,31 +53,32 @@ pub(super) struct RealServer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     DeleteVirtualServer,
-    DeleteRealServer(Place),
+    DeleteRealServer(EndpointAddress),
     /// Sets the weight to zero, so that the real server keeps its connections and gets no new ones.
-    SetWeightToZero(Place),
+    SetWeightToZero(EndpointAddress),
 }
 
 /// The Service ports by their frontends.
 pub(super) struct Services<'a> {
-    known: Known<'a>,
+    inputs: PlanInputs<'a>,
     ports: HashMap<Frontend, Vec<(&'a ServiceKey, &'a PortInfo)>>,
 }
 
 impl<'a> Services<'a> {
-    pub(super) fn new(known: Known<'a>) -> Self {
+    pub(super) fn new(inputs: PlanInputs<'a>) -> Self {
         let mut ports: HashMap<Frontend, Vec<_>> = HashMap::new();
-        for (key, service) in known.cluster.services() {
+        for (key, service) in inputs.cluster.services() {
             for port in &service.ports {
                 let ips = service.cluster_ips.iter().chain(&service.external_ips).chain(&service.vips);
                 let families = service.cluster_ips.iter().copied().map(Family::of);
-                let node_ports = families.filter_map(|family| Some(Front::NodePort(family, port.node_port?)));
-                for front in ips.map(|ip| Front::Address(*ip, port.port)).chain(node_ports) {
-                    ports.entry((port.protocol, front)).or_default().push((key, port));
+                let node_ports =
+                    families.filter_map(|family| Some(FrontendAddress::NodePort(family, port.node_port?)));
+                for frontend in ips.map(|ip| FrontendAddress::Address(*ip, port.port)).chain(node_ports) {
+                    ports.entry((port.protocol, frontend)).or_default().push((key, port));
                 }
             }
         }
-        Self { known, ports }
+        Self { inputs, ports }
     }
 
     pub(super) fn frontends(&self) -> impl Iterator<Item = Frontend> {
@@ -86,8 +87,8 @@ impl<'a> Services<'a> {
 
     /// Returns the addresses in `ips` that no Service has.
     pub(super) fn unclaimed(&self, mut ips: BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
-        for (_, front) in self.frontends() {
-            if let Front::Address(ip, _) = front {
+        for (_, frontend) in self.frontends() {
+            if let FrontendAddress::Address(ip, _) = frontend {
                 ips.remove(&ip);
             }
         }
@@ -95,8 +96,8 @@ impl<'a> Services<'a> {
     }
 
     /// The endpoints that still serve the address of a virtual server.
-    pub(super) fn endpoints(&self, server: VirtualServer) -> BTreeSet<Place> {
-        let Known { cluster, node, settings } = self.known;
+    pub(super) fn endpoints(&self, server: VirtualServer) -> BTreeSet<EndpointAddress> {
+        let PlanInputs { cluster, node, settings } = self.inputs;
         let family = server.address.family();
         let ports = self.ports.get(&server.as_address()).or_else(|| {
             let is_served =
@@ -115,7 +116,7 @@ impl<'a> Services<'a> {
 pub(super) fn drain(
     protocol: Protocol,
     real_servers: &[RealServer],
-    endpoints: &BTreeSet<Place>,
+    endpoints: &BTreeSet<EndpointAddress>,
 ) -> (Vec<Change>, u32) {
     let (mut changes, mut connections) = (Vec::new(), 0);
     for real in real_servers {
@@ -142,8 +143,8 @@ mod tests {
 
     use super::*;
 
-    const CURRENT: Place = Place { ip: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), port: 80 };
-    const REMOVED: Place = Place { port: 81, ..CURRENT };
+    const CURRENT: EndpointAddress = EndpointAddress { ip: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), port: 80 };
+    const REMOVED: EndpointAddress = EndpointAddress { port: 81, ..CURRENT };
 
     #[rstest::rstest]
     #[case::idle(Protocol::Tcp, [0, 0], Change::DeleteVirtualServer, 0)]

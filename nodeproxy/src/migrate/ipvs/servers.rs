@@ -8,7 +8,7 @@ use service_api::address::Family;
 use super::plan::{Change, RealServer, VirtualServer};
 use crate::{
     addresses::{ACKNOWLEDGED, DUMP, from_bytes, message, padded},
-    endpoint::{Place, Protocol},
+    endpoint::{EndpointAddress, Protocol},
     nft::wire::{
         Socket, SocketError,
         attributes::{fixed, nest, push, push_text},
@@ -144,7 +144,7 @@ fn server_attributes(VirtualServer { protocol, address }: VirtualServer) -> Vec<
     attrs
 }
 
-fn decode_address(family: Family, ip: [u8; 16], port: [u8; 2]) -> Option<Place> {
+fn decode_address(family: Family, ip: [u8; 16], port: [u8; 2]) -> Option<EndpointAddress> {
     let length = if family == Family::V4 { 4 } else { 16 };
-    Some(Place { ip: from_bytes(&ip[..length])?, port: u16::from_be_bytes(port) })
+    Some(EndpointAddress { ip: from_bytes(&ip[..length])?, port: u16::from_be_bytes(port) })
 }

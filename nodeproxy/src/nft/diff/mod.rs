@@ -15,18 +15,17 @@ use std::collections::{BTreeMap, HashMap};
 use smallvec::SmallVec;
 
 pub(crate) use part::Part;
-pub use part::ServiceRules;
 
 use super::{
     features::Feature,
-    model::{Chain, Container, Element, Fragment, Key, NatOrder, Op},
+    model::{Chain, Container, Element, Fragment, Key, NatOrder},
+    op::Op,
     shared::{Capacity, Entry, Route, SharedChain, SharedPart},
-    step::Step,
 };
 use crate::{endpoint::ServiceKey, names::Name, scheduler::Scheduler};
 
 /// The container and key that identify an element in a table.
-pub type Slot = (Container, Key);
+pub(crate) type Slot = (Container, Key);
 
 /// The desired contents of a table: a base that all Services share, and one part for each Service.
 #[derive(Debug, Default)]
@@ -55,7 +54,7 @@ struct KeyContents {
 /// Steps that the kernel has not confirmed yet.
 #[derive(Debug, Default)]
 #[must_use = "a change that the kernel rejected must be reverted"]
-pub struct Change {
+pub(crate) struct Change {
     base_before: Option<Fragment>,
     capacity_before: Option<Capacity>,
     before: Vec<(ServiceKey, Option<Part>)>,
@@ -67,18 +66,13 @@ pub struct Change {
     set_deletes: Vec<Op>,
     set_adds: Vec<Op>,
     chain_adds: Vec<Op>,
-    rules: Vec<Step>,
+    rules: Vec<Op>,
     stale: Vec<Name>,
 }
 
 impl Change {
-    /// The Services that the change affects.
-    pub fn services(&self) -> impl Iterator<Item = &ServiceKey> {
-        self.before.iter().map(|(key, _)| key)
-    }
-
     /// The approximate number of steps. The steps for elements are estimated, and the other steps are counted.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.flushes.len()
             + self.set_deletes.len()
             + self.set_adds.len()
@@ -88,15 +82,10 @@ impl Change {
             + self.route_endpoints
     }
 
-    /// Whether there is nothing to do.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// The chains that nothing refers to any more. The change empties them, and they can be deleted a little later.
     ///
     /// The delay is needed on kernels before 6.2. When an element is deleted, these kernels keep its reference to a chain for a moment.
-    pub fn stale(&self) -> &[Name] {
+    pub(crate) fn stale(&self) -> &[Name] {
         &self.stale
     }
 
@@ -127,13 +116,13 @@ impl Change {
             match chains.get(&*chain.name) {
                 None => {
                     self.chain_adds.push(add_chain(chain));
-                    self.rules.extend(Step::rules(chain, scheduler));
+                    self.rules.extend(Op::rules(chain, scheduler));
                 }
                 Some(before) => {
                     kept_chains += 1;
                     if before.rules != chain.rules || previous != scheduler || !recreated_sets.is_empty() {
                         self.flushes.push(Op::FlushChain(chain.name.clone()));
-                        self.rules.extend(Step::rules(chain, scheduler));
+                        self.rules.extend(Op::rules(chain, scheduler));
                     }
                 }
             }
@@ -158,57 +147,52 @@ impl Change {
             let before = old.affinity_chain(&chain.name);
             if before != Some(chain) {
                 self.flushes.extend(before.map(|_| Op::FlushChain(chain.name.clone())));
-                self.rules.extend(Step::shared_rules(&chain.name, chain.rules()));
+                self.rules.extend(Op::shared_rules(&chain.name, chain.rules()));
             }
         }
     }
 }
 
 /// Returns the step that creates a chain without its rules.
-pub fn add_chain(chain: &Chain) -> Op {
+pub(crate) fn add_chain(chain: &Chain) -> Op {
     Op::AddChain(Chain { rules: Vec::new(), ..chain.clone() })
 }
 
 impl Table {
     /// The part that all Services share.
-    pub const fn base(&self) -> &Fragment {
+    pub(crate) const fn base(&self) -> &Fragment {
         &self.base
     }
 
-    /// The parts of the Services, in arbitrary order.
-    pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceRules)> {
-        self.services.iter().map(|(key, part)| (key, &part.rules))
-    }
-
-    /// Whether a Service has a part.
-    pub fn has(&self, key: &ServiceKey) -> bool {
-        self.services.contains_key(key)
+    /// The Services that have a part, in arbitrary order.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.services.keys()
     }
 
     /// All chains.
-    pub fn chains(&self) -> impl Iterator<Item = &Chain> {
+    pub(crate) fn chains(&self) -> impl Iterator<Item = &Chain> {
         self.scheduled_chains().map(|(chain, _)| chain)
     }
 
     /// All chains, each with the scheduler of its Service.
     pub(crate) fn scheduled_chains(&self) -> impl Iterator<Item = (&Chain, Scheduler)> {
-        let services = self.services.values().map(|part| (&part.rules.fragment, part.scheduler));
+        let services = self.services.values().map(|part| (&part.fragment, part.scheduler));
         (std::iter::once((&self.base, Scheduler::Random)).chain(services))
             .flat_map(|(fragment, scheduler)| fragment.chains.iter().map(move |chain| (chain, scheduler)))
     }
 
     /// All session affinity sets.
-    pub fn affinity(&self) -> impl Iterator<Item = &super::model::AffinitySet> {
-        self.services.values().flat_map(|part| &part.rules.fragment.affinity)
+    pub(crate) fn affinity(&self) -> impl Iterator<Item = &super::model::AffinitySet> {
+        self.services.values().flat_map(|part| &part.fragment.affinity)
     }
 
     /// All elements, each once.
-    pub fn elements(&self) -> impl Iterator<Item = &Element> {
+    pub(crate) fn elements(&self) -> impl Iterator<Item = &Element> {
         self.base.elements.iter().chain(self.claims.keys().flat_map(|key| self.owner_elements(*key)))
     }
 
     /// Returns the element with this container and key. If several Services claim the key, only the owner's elements count.
-    pub fn element(&self, (container, key): Slot) -> Option<&Element> {
+    pub(crate) fn element(&self, (container, key): Slot) -> Option<&Element> {
         self.elements_of(key).find(|element| element.container == container)
     }
 
@@ -259,7 +243,7 @@ impl Table {
     }
 
     /// Sets the part that belongs to no Service.
-    pub fn set_base(&mut self, base: Fragment, change: &mut Change) {
+    pub(crate) fn set_base(&mut self, base: Fragment, change: &mut Change) {
         if self.base == base {
             return;
         }
@@ -272,16 +256,7 @@ impl Table {
     }
 
     /// Sets the part of a Service, or removes it.
-    pub fn set(&mut self, key: &ServiceKey, rules: Option<ServiceRules>, change: &mut Change) {
-        self.update(
-            key,
-            rules.map(|rules| Part::new(rules, SharedPart::default(), Scheduler::Random)),
-            change,
-        );
-    }
-
-    /// Like [`Self::set`], for either rule layout.
-    pub(crate) fn update(&mut self, service: &ServiceKey, mut part: Option<Part>, change: &mut Change) {
+    pub(crate) fn set(&mut self, service: &ServiceKey, mut part: Option<Part>, change: &mut Change) {
         let empty = Part::default();
         let old = self.services.get(service).map_or(&empty, |part| &**part);
         if let Some(part) = &mut part {
@@ -291,7 +266,7 @@ impl Table {
             return;
         }
         let new = part.as_ref().unwrap_or(&empty);
-        change.add_part((&old.rules.fragment, old.scheduler), (&new.rules.fragment, new.scheduler));
+        change.add_part((&old.fragment, old.scheduler), (&new.fragment, new.scheduler));
         change.add_affinity(&old.shared, &new.shared);
         for key in old.keys().chain(new.keys()) {
             let [before, after] =
@@ -337,25 +312,19 @@ impl Table {
         before
     }
 
-    /// The steps of a change in kube-proxy's layout. They are ordered so that no object is used before it exists, or removed while it is in
-    /// use.
-    pub fn ops(&self, change: &Change) -> Vec<Op> {
-        self.steps(change).iter().filter_map(Step::op).cloned().collect()
-    }
-
-    /// Like [`Self::ops`], for either rule layout.
-    pub(crate) fn steps(&self, change: &Change) -> Vec<Step> {
+    /// The steps of a change. They are ordered so that no object is used before it exists, or removed while it is in use.
+    pub(crate) fn steps(&self, change: &Change) -> Vec<Op> {
         let (mut steps, mut final_steps) = (Vec::new(), Vec::new());
         for (key, before) in &change.elements {
             let after = self.contents_of(*key);
             let removed = before.elements.iter().filter(|element| !after.elements.contains(element));
-            steps.extend(removed.map(|element| Step::Op(Op::DeleteElement(element.clone()))));
-            final_steps.extend(Step::entries(*key, &before.entries, &after.entries));
+            steps.extend(removed.map(|element| Op::DeleteElement(element.clone())));
+            final_steps.extend(Op::entries(*key, &before.entries, &after.entries));
             let added = after.elements.into_iter().filter(|element| !before.elements.contains(element));
-            final_steps.extend(added.map(|element| Step::Op(Op::AddElement(element))));
+            final_steps.extend(added.map(Op::AddElement));
         }
         for ops in [&change.flushes, &change.set_deletes, &change.set_adds, &change.chain_adds] {
-            steps.extend(ops.iter().cloned().map(Step::Op));
+            steps.extend_from_slice(ops);
         }
         steps.extend_from_slice(&change.rules);
         if let Some((before, after)) =
@@ -366,12 +335,12 @@ impl Table {
                 after.chains().into_iter().filter(|chain| !before.contains(chain))
             {
                 let exists = before.iter().any(|chain| chain.name == name);
-                steps.push(Step::Op(if exists {
+                steps.push(if exists {
                     Op::FlushChain(name.clone())
                 } else {
                     Op::AddChain(Chain::new(name.clone(), []))
-                }));
-                steps.extend(Step::shared_rules(&name, rules));
+                });
+                steps.extend(Op::shared_rules(&name, rules));
             }
         }
         steps.extend(final_steps);
@@ -379,7 +348,7 @@ impl Table {
     }
 
     /// Undoes a change that the kernel rejected.
-    pub fn revert(&mut self, change: Change) {
+    pub(crate) fn revert(&mut self, change: Change) {
         for (key, before) in change.before.into_iter().rev() {
             self.put(&key, before);
         }

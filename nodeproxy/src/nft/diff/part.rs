@@ -9,42 +9,41 @@ use crate::{
     scheduler::Scheduler,
 };
 
-/// The rules of a Service, and its age.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ServiceRules {
-    /// When the Service was created. If two Services with endpoints have the same external address and port, the older one gets the traffic.
-    pub created: i64,
-    /// The Service's chains, sets and elements.
-    pub fragment: Fragment,
-}
-
 /// Everything that a Service contributes to a table, searchable by key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Part {
-    pub rules: ServiceRules,
+    /// When the Service was created. If two Services with endpoints have the same external address and port, the older one gets the traffic.
+    pub(crate) created: i64,
+    /// The Service's chains, sets and elements.
+    pub(crate) fragment: Fragment,
     /// The Service's routes and affinity chains, if the table has the layout in which Services share chains.
-    pub shared: SharedPart,
-    /// The scheduler that replaces the random choices in `rules`.
-    pub scheduler: Scheduler,
+    pub(crate) shared: SharedPart,
+    /// The scheduler that replaces the random choices in `fragment`.
+    pub(crate) scheduler: Scheduler,
 }
 
 impl Part {
-    pub(crate) fn new(mut rules: ServiceRules, mut shared: SharedPart, scheduler: Scheduler) -> Self {
-        let elements = &mut rules.fragment.elements;
+    pub(crate) fn new(
+        created: i64,
+        mut fragment: Fragment,
+        mut shared: SharedPart,
+        scheduler: Scheduler,
+    ) -> Self {
+        let elements = &mut fragment.elements;
         elements.sort_by_key(|element| (element.key, element.container));
         elements.dedup_by_key(|element| (element.key, element.container));
         elements.shrink_to_fit();
-        rules.fragment.chains.shrink_to_fit();
+        fragment.chains.shrink_to_fit();
         shared.routes.sort_by_key(|route| route.frontend);
         shared.routes.dedup_by_key(|route| route.frontend);
         shared.routes.shrink_to_fit();
-        Self { rules, shared, scheduler }
+        Self { created, fragment, shared, scheduler }
     }
 
     /// The keys that the Service claims, meaning the keys of its elements and routes. A key may occur more than once.
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
         let routes = self.shared.routes.iter().map(|route| route.frontend);
-        self.rules.fragment.elements.iter().map(|element| element.key).chain(routes)
+        self.fragment.elements.iter().map(|element| element.key).chain(routes)
     }
 
     pub(super) fn claims(&self, key: Key) -> bool {
@@ -53,7 +52,7 @@ impl Part {
 
     /// The Service's elements with this key, in all containers.
     pub(super) fn elements(&self, key: Key) -> &[Element] {
-        let all = &self.rules.fragment.elements;
+        let all = &self.fragment.elements;
         &all[all.partition_point(|element| element.key < key)
             ..all.partition_point(|element| element.key <= key)]
     }
@@ -70,6 +69,6 @@ impl Part {
             Some(Some(Verdict::Drop)) => Outcome::Dropped,
             Some(_) => Outcome::Rejected,
         };
-        Rank { is_external: !cluster_ip, outcome, created: self.rules.created }
+        Rank { is_external: !cluster_ip, outcome, created: self.created }
     }
 }

@@ -5,18 +5,19 @@ use crate::{
 };
 
 /// The rules of a Service that sends node port 30000 to a chain with one statement. `created` is the Service's creation time.
-fn rules(created: i64, chain: &str, statement: Statement) -> ServiceRules {
+fn rules(created: i64, chain: &str, statement: Statement) -> Part {
     let key = Key::Port(Protocol::Tcp, 30_000);
     let verdict = Some(Verdict::Goto(chain.into()));
     let element = Element { container: Container::ServiceNodePorts, key, verdict, comment: None };
     let chains = vec![Chain::new(chain, [Rule::new([statement])])];
-    ServiceRules { created, fragment: Fragment { chains, affinity: Vec::new(), elements: vec![element] } }
+    let fragment = Fragment { chains, affinity: Vec::new(), elements: vec![element] };
+    Part::new(created, fragment, SharedPart::default(), Scheduler::Random)
 }
 
-fn apply(table: &mut Table, key: &ServiceKey, rules: Option<ServiceRules>) -> Vec<Op> {
+fn apply(table: &mut Table, key: &ServiceKey, rules: Option<Part>) -> Vec<Op> {
     let mut change = Change::default();
     table.set(key, rules, &mut change);
-    table.ops(&change)
+    table.steps(&change)
 }
 
 #[test]

@@ -14,27 +14,27 @@ pub(crate) use sets::{AFFINITY_CLIENTS, EndpointList, Field, FrontendKind, Polic
 
 use super::model::{Key, Statement};
 use crate::{
-    endpoint::{Place, Protocol, ServiceKey},
+    endpoint::{EndpointAddress, Protocol, ServiceKey},
     names::Name,
 };
 
 /// Where the traffic of one frontend goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Route {
-    pub frontend: Key,
-    pub service: ServiceKey,
-    pub policy: Policy,
+    pub(crate) frontend: Key,
+    pub(crate) service: ServiceKey,
+    pub(crate) policy: Policy,
     /// The endpoints, in slot order.
-    pub endpoints: Vec<Place>,
+    pub(crate) endpoints: Vec<EndpointAddress>,
     /// The endpoints for external clients under [`Policy::ExternalLocal`], in slot order.
-    pub local: Vec<Place>,
+    pub(crate) local: Vec<EndpointAddress>,
 }
 
 /// An element of a shared set, without the frontend that starts its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Entry {
+pub enum Entry {
     /// The endpoint in one slot. `local` selects the list of local endpoints.
-    Slot { local: bool, slot: u32, endpoint: Place },
+    Slot { local: bool, slot: u32, endpoint: EndpointAddress },
     /// The size class of one list of endpoints.
     Size { local: bool, slots: u32 },
     /// The policy of the frontend. The Service is stored as the element's comment.
@@ -68,7 +68,7 @@ impl Route {
         Some(route)
     }
 
-    pub(crate) fn list(&self, local: bool) -> &[Place] {
+    pub(crate) fn list(&self, local: bool) -> &[EndpointAddress] {
         if local { &self.local } else { &self.endpoints }
     }
 
@@ -99,20 +99,20 @@ impl Route {
 /// The rules of a Service port's chain under session affinity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AffinityChain {
-    pub name: Name,
+    pub(crate) name: Name,
     /// The protocol and name of the Service port. The port's `service-` and `local-` chains share their recorded clients.
-    pub port: (Protocol, Name),
+    pub(crate) port: (Protocol, Name),
     /// In seconds.
-    pub timeout: u32,
+    pub(crate) timeout: u32,
     /// Each endpoint, with the ID under which [`SharedSet::Affinity`] records its clients.
-    pub endpoints: Vec<(Place, u32)>,
+    pub(crate) endpoints: Vec<(EndpointAddress, u32)>,
 }
 
 impl AffinityChain {
     /// Returns the rules for known clients, followed by the rules that choose an endpoint for a new client with equal probability. If the
     /// affinity set is full, no rule matches a new client, and the shared maps serve that client.
     pub(crate) fn rules(&self) -> Vec<Vec<Term>> {
-        let rule = |condition, &(endpoint, id): &(Place, u32)| {
+        let rule = |condition, &(endpoint, id): &(EndpointAddress, u32)| {
             vec![
                 Term::Plain(Statement::ProtocolIs(self.port.0)),
                 condition,
@@ -135,8 +135,8 @@ impl AffinityChain {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SharedPart {
     /// Sorted by frontend.
-    pub routes: Vec<Route>,
-    pub affinity: Vec<AffinityChain>,
+    pub(crate) routes: Vec<Route>,
+    pub(crate) affinity: Vec<AffinityChain>,
 }
 
 impl SharedPart {
@@ -180,11 +180,11 @@ impl SharedPart {
 }
 
 /// Reorders distinct `endpoints` so that as many as possible keep their index in `previous`.
-fn keep_slots(endpoints: &mut Vec<Place>, previous: &[Place]) {
+fn keep_slots(endpoints: &mut Vec<EndpointAddress>, previous: &[EndpointAddress]) {
     if endpoints == previous {
         return;
     }
-    let mut unplaced: BTreeSet<Place> = endpoints.iter().copied().collect();
+    let mut unplaced: BTreeSet<EndpointAddress> = endpoints.iter().copied().collect();
     let kept: Vec<_> = (0..endpoints.len()).map(|slot| unplaced.take(previous.get(slot)?)).collect();
     endpoints.clear();
     endpoints.extend(kept.into_iter().filter_map(|kept| kept.or_else(|| unplaced.pop_first())));
@@ -196,8 +196,8 @@ mod tests {
 
     use super::*;
 
-    fn places(ports: &[u16]) -> Vec<Place> {
-        ports.iter().map(|&port| Place { ip: [10, 0, 0, 1].into(), port }).collect()
+    fn addresses(ports: &[u16]) -> Vec<EndpointAddress> {
+        ports.iter().map(|&port| EndpointAddress { ip: [10, 0, 0, 1].into(), port }).collect()
     }
 
     #[rstest]
@@ -206,8 +206,8 @@ mod tests {
     #[case::replaced_in_place(&[1, 2, 3], &[1, 3, 9], &[1, 9, 3])]
     #[case::duplicate_in_the_kernel(&[2, 2], &[1, 2], &[2, 1])]
     fn endpoints_keep_their_slots(#[case] previous: &[u16], #[case] now: &[u16], #[case] slots: &[u16]) {
-        let mut endpoints = places(now);
-        keep_slots(&mut endpoints, &places(previous));
-        assert_eq!(endpoints, places(slots));
+        let mut endpoints = addresses(now);
+        keep_slots(&mut endpoints, &addresses(previous));
+        assert_eq!(endpoints, addresses(slots));
     }
 }

@@ -19,7 +19,7 @@ const MAX_SLOT_ATTEMPTS: usize = 16;
 
 /// A part of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Term {
+pub enum Term {
     Plain(Statement),
     /// The packet's frontend is in this set.
     FrontendIn(SharedSet),
@@ -36,15 +36,13 @@ pub(crate) enum Term {
     },
     /// Matches at random with a probability of one in this number.
     OneIn(u32),
-    /// Redirects an ICMP echo request to the node. Both layouts use it.
-    RedirectPing,
 }
 
 /// A chain whose rules use the shared sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SharedChain {
-    pub name: Name,
-    pub rules: Vec<Vec<Term>>,
+    pub(crate) name: Name,
+    pub(crate) rules: Vec<Vec<Term>>,
 }
 
 /// The largest size class that has a chain, for each endpoint list. The capacity never shrinks.

@@ -10,7 +10,7 @@ pub(crate) const AFFINITY_CLIENTS: u32 = 1 << 20;
 
 /// How a frontend is recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum FrontendKind {
+pub enum FrontendKind {
     Address,
     NodePort,
 }
@@ -40,7 +40,7 @@ impl FrontendKind {
 
 /// What happens to a connection before its endpoint is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Policy {
+pub enum Policy {
     /// A cluster IP: the connection is not changed.
     Internal,
     /// `externalTrafficPolicy: Cluster`: the connection is masqueraded.
@@ -51,9 +51,9 @@ pub(crate) enum Policy {
 
 /// One of the four endpoint maps. Each kind of frontend has one map for all endpoints and one map for the endpoints on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct EndpointList {
-    pub kind: FrontendKind,
-    pub local: bool,
+pub struct EndpointList {
+    pub(crate) kind: FrontendKind,
+    pub(crate) local: bool,
 }
 
 impl EndpointList {
@@ -84,7 +84,7 @@ pub(crate) enum Field {
 
 /// A set or map of the shared layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SharedSet {
+pub enum SharedSet {
     /// The frontends of this kind that have this policy.
     Frontends(FrontendKind, Policy),
     /// The pairs of a frontend and its size class.

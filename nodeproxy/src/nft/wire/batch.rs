@@ -123,18 +123,18 @@ impl AnonymousSetNames {
 #[derive(Debug, Clone)]
 pub(crate) struct AnonymousSetRef {
     /// The set's ID within the transaction.
-    pub id: u32,
+    pub(crate) id: u32,
     /// The set's name.
-    pub name: String,
+    pub(crate) name: String,
 }
 
 /// A transaction, which the kernel applies atomically.
 #[derive(Debug)]
 pub(crate) struct Batch<'a> {
     /// The messages.
-    pub buffer: Vec<u8>,
+    pub(crate) buffer: Vec<u8>,
     /// The table that the messages are about.
-    pub table: &'a [u8],
+    pub(crate) table: &'a [u8],
     family: u8,
     sequence: u32,
     /// Maps the sequence number of each message to the index of the transaction step that produced it. The first message opens the batch.

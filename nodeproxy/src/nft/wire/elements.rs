@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::super::model::{Container, Element, Key, KeyShape, Verdict};
 use crate::{
-    endpoint::{Place, Protocol},
+    endpoint::{EndpointAddress, Protocol},
     names::Name,
 };
 
@@ -34,15 +34,15 @@ pub(crate) enum RawVerdict {
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RawElement {
     /// The element's key.
-    pub key: Bytes,
+    pub(crate) key: Bytes,
     /// Whether the element marks the exclusive end of a range.
-    pub is_range_end: bool,
+    pub(crate) is_range_end: bool,
     /// The value, in a map of values.
-    pub data: Option<Bytes>,
+    pub(crate) data: Option<Bytes>,
     /// The verdict, in a verdict map.
-    pub map_verdict: Option<RawVerdict>,
+    pub(crate) map_verdict: Option<RawVerdict>,
     /// The element's comment.
-    pub comment: Option<Name>,
+    pub(crate) comment: Option<Name>,
 }
 
 /// Encodes an address in network byte order.
@@ -58,20 +58,20 @@ fn pad_to_word(bytes: &mut Bytes) {
 }
 
 /// Encodes an endpoint as the value of a map. The address and the port are each padded to whole words.
-pub(crate) fn place_bytes(place: Place) -> Bytes {
-    let mut bytes = address_bytes(place.ip);
-    bytes.extend_from_slice(&place.port.to_be_bytes());
+pub(crate) fn endpoint_bytes(endpoint: EndpointAddress) -> Bytes {
+    let mut bytes = address_bytes(endpoint.ip);
+    bytes.extend_from_slice(&endpoint.port.to_be_bytes());
     pad_to_word(&mut bytes);
     bytes
 }
 
-/// The inverse of [`place_bytes`].
-pub(crate) fn place_of(bytes: &[u8]) -> Option<Place> {
+/// The inverse of [`endpoint_bytes`].
+pub(crate) fn endpoint_of(bytes: &[u8]) -> Option<EndpointAddress> {
     let (address, &[high, low, _, _]) = bytes.split_last_chunk::<WORD>()?;
     let ip = <[u8; 4]>::try_from(address)
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(address).map(IpAddr::from));
-    Some(Place { ip: ip.ok()?, port: u16::from_be_bytes([high, low]) })
+    Some(EndpointAddress { ip: ip.ok()?, port: u16::from_be_bytes([high, low]) })
 }
 
 /// Encodes a number as the key of a map, in host byte order.

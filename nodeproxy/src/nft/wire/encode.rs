@@ -9,9 +9,9 @@ use netlink_bindings::{
 use service_api::address::Family;
 
 use super::super::{
-    model::{AffinitySet, Base, BaseKind, Chain, Container, KeyShape, Op},
+    model::{AffinitySet, Base, BaseKind, Chain, Container, KeyShape},
+    op::Op,
     shared::{AFFINITY_CLIENTS, Field, SharedSet},
-    step::Step,
 };
 use super::batch::{APPEND, AnonymousSetNames, AnonymousSetRef, Batch, CREATE, EXCLUSIVE, Kind};
 use super::digest::digest;
@@ -19,7 +19,7 @@ use super::elements::{RawElement, raw_element};
 use super::expr::{AnonymousKey, AnonymousSet, LoweredRule, family_number, lower, lower_terms};
 use super::instructions::{push_expr, push_verdict};
 use super::shared::{raw_entry, typeof_user_data};
-use crate::{names::TABLE_COMMENT, scheduler::Scheduler};
+use crate::names::TABLE_COMMENT;
 
 /// An element list ends once it has this many bytes. The list is one attribute, so it must stay below 64 KiB. That leaves room for the last
 /// element, which takes less than 1 KiB.
@@ -72,7 +72,7 @@ const INTERVAL_END: u32 = 1;
 
 /// Returns the messages of the steps, and for each message the index of its step.
 pub(crate) fn encode(
-    steps: &[Step],
+    steps: &[Op],
     family: Family,
     table: &str,
     names: &mut AnonymousSetNames,
@@ -82,16 +82,11 @@ pub(crate) fn encode(
 
 /// Returns the messages of the steps, without the final message that commits them. The kernel checks such a transaction and then discards
 /// it.
-pub(crate) fn encode_trial(steps: &[Step], family: Family, table: &str) -> Vec<u8> {
+pub(crate) fn encode_trial(steps: &[Op], family: Family, table: &str) -> Vec<u8> {
     batch_of(steps, family, table, &mut AnonymousSetNames::avoiding(&std::iter::empty())).buffer
 }
 
-fn batch_of<'a>(
-    steps: &[Step],
-    family: Family,
-    table: &'a str,
-    names: &'a mut AnonymousSetNames,
-) -> Batch<'a> {
+fn batch_of<'a>(steps: &[Op], family: Family, table: &'a str, names: &'a mut AnonymousSetNames) -> Batch<'a> {
     let mut batch = Batch::begin(family_number(family), table, names);
     let mut encoded_steps = 0;
     for run in
@@ -99,42 +94,34 @@ fn batch_of<'a>(
     {
         batch.step(encoded_steps);
         encoded_steps += run.len();
-        match (&run[0], element_target(&run[0])) {
-            (_, Some((kind, set))) => {
+        match element_target(&run[0]) {
+            Some((kind, set)) => {
                 add_element_lists(&mut batch, kind, TargetSet::Named(set), run.iter().filter_map(element_of));
             }
-            (Step::Op(op), _) => add_op(&mut batch, op, family),
-            (Step::AddSet(set), _) => add_shared_set(&mut batch, *set, family),
-            (Step::AddRule { chain, terms }, _) => {
-                add_rule(&mut batch, chain, &lower_terms(terms, family), family);
-            }
-            (Step::AddScheduledRule { chain, rule, scheduler }, _) => {
-                add_rule(&mut batch, chain, &lower(rule, family, *scheduler), family);
-            }
-            (Step::AddEntry(..) | Step::DeleteEntry(..), _) => {}
+            None => add_op(&mut batch, &run[0], family),
         }
     }
     batch
 }
 
 /// The message kind and the set of a step that adds or deletes an element.
-fn element_target(step: &Step) -> Option<(Kind, &'static str)> {
+fn element_target(step: &Op) -> Option<(Kind, &'static str)> {
     Some(match step {
-        Step::Op(Op::AddElement(element)) => (Kind::NewElement, element.container.name()),
-        Step::Op(Op::DeleteElement(element)) => (Kind::DeleteElement, element.container.name()),
-        Step::AddEntry(frontend, entry) => (Kind::NewElement, entry.set(*frontend).name()),
-        Step::DeleteEntry(frontend, entry) => (Kind::DeleteElement, entry.set(*frontend).name()),
+        Op::AddElement(element) => (Kind::NewElement, element.container.name()),
+        Op::DeleteElement(element) => (Kind::DeleteElement, element.container.name()),
+        Op::AddEntry(frontend, entry) => (Kind::NewElement, entry.set(*frontend).name()),
+        Op::DeleteEntry(frontend, entry) => (Kind::DeleteElement, entry.set(*frontend).name()),
         _ => return None,
     })
 }
 
-fn element_of(step: &Step) -> Option<RawElement> {
+fn element_of(step: &Op) -> Option<RawElement> {
     let key_only = |raw: RawElement| RawElement { key: raw.key, ..RawElement::default() };
     Some(match step {
-        Step::Op(Op::AddElement(element)) => raw_element(element),
-        Step::Op(Op::DeleteElement(element)) => key_only(raw_element(element)),
-        Step::AddEntry(frontend, entry) => raw_entry(*frontend, entry),
-        Step::DeleteEntry(frontend, entry) => key_only(raw_entry(*frontend, entry)),
+        Op::AddElement(element) => raw_element(element),
+        Op::DeleteElement(element) => key_only(raw_element(element)),
+        Op::AddEntry(frontend, entry) => raw_entry(*frontend, entry),
+        Op::DeleteEntry(frontend, entry) => key_only(raw_entry(*frontend, entry)),
         _ => return None,
     })
 }
@@ -164,10 +151,13 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
         Op::DeleteChain(name) => batch.add(Kind::DeleteChain, 0, |buffer| {
             PushChainAttrs::new(buffer).push_table_bytes(table).push_name_bytes(name.as_bytes());
         }),
-        Op::AddRule { chain, rule } => {
-            add_rule(batch, chain, &lower(rule, family, Scheduler::Random), family);
+        Op::AddRule { chain, rule, scheduler } => {
+            add_rule(batch, chain, &lower(rule, family, *scheduler), family);
         }
-        Op::AddElement(_) | Op::DeleteElement(_) => {}
+        Op::AddSharedSet(set) => add_shared_set(batch, *set, family),
+        Op::AddSharedRule { chain, terms } => add_rule(batch, chain, &lower_terms(terms, family), family),
+        // Consecutive elements share a message, so the caller encodes them.
+        Op::AddElement(_) | Op::DeleteElement(_) | Op::AddEntry(..) | Op::DeleteEntry(..) => {}
     }
 }
 

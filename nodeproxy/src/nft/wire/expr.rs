@@ -6,13 +6,13 @@ use service_api::address::Family;
 use smallvec::smallvec;
 
 use super::super::{
-    model::{Op, Rule, Side, Statement},
+    model::{Rule, Side, Statement},
+    op::Op,
     shared::{Field, SharedSet, Term},
-    step::Step,
 };
-use super::elements::{Bytes, RawElement, RawVerdict, address_bytes, index_key, intervals, place_bytes};
+use super::elements::{Bytes, RawElement, RawVerdict, address_bytes, endpoint_bytes, index_key, intervals};
 use crate::{
-    endpoint::Place,
+    endpoint::EndpointAddress,
     names::Name,
     scheduler::{SEED, Scheduler, Slots},
 };
@@ -115,9 +115,9 @@ pub(crate) enum Expr {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AnonymousSet {
     /// The kind of set.
-    pub key: AnonymousKey,
+    pub(crate) key: AnonymousKey,
     /// The elements, sorted by key.
-    pub elements: Vec<RawElement>,
+    pub(crate) elements: Vec<RawElement>,
 }
 
 /// The kind of a rule's anonymous set.
@@ -135,11 +135,11 @@ pub(crate) enum AnonymousKey {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LoweredRule {
     /// The instructions.
-    pub exprs: Vec<Expr>,
+    pub(crate) exprs: Vec<Expr>,
     /// The rule's anonymous sets.
-    pub sets: Vec<AnonymousSet>,
+    pub(crate) sets: Vec<AnonymousSet>,
     /// The rule's comment.
-    pub comment: Option<String>,
+    pub(crate) comment: Option<String>,
 }
 
 /// Translates a rule of a family to instructions.
@@ -154,11 +154,10 @@ pub(crate) fn lower(rule: &Rule, family: Family, scheduler: Scheduler) -> Lowere
 }
 
 /// Translates the rule that a step adds, if any, to instructions.
-pub(crate) fn lower_step(step: &Step, family: Family) -> Option<LoweredRule> {
+pub(crate) fn lower_step(step: &Op, family: Family) -> Option<LoweredRule> {
     match step {
-        Step::Op(Op::AddRule { rule, .. }) => Some(lower(rule, family, Scheduler::Random)),
-        Step::AddScheduledRule { rule, scheduler, .. } => Some(lower(rule, family, *scheduler)),
-        Step::AddRule { terms, .. } => Some(lower_terms(terms, family)),
+        Op::AddRule { rule, scheduler, .. } => Some(lower(rule, family, *scheduler)),
+        Op::AddSharedRule { terms, .. } => Some(lower_terms(terms, family)),
         _ => None,
     }
 }
@@ -229,15 +228,6 @@ impl Lowering {
             Term::OneIn(modulus) => {
                 self.push(Expr::Numgen { modulus, offset: 0, to: REG1 });
                 self.push(Expr::Cmp { from: REG1, differs: false, with: index_key(0) });
-            }
-            Term::RedirectPing => {
-                // The protocol number of ICMP and the type of an echo request (RFC 792; RFC 4443).
-                let (icmp, echo_request) = if self.family == Family::V4 { (1, 8) } else { (58, 128) };
-                self.push(Expr::Meta { key: meta::L4PROTO, to: REG1 });
-                self.push(Expr::Cmp { from: REG1, differs: false, with: smallvec![icmp] });
-                self.push(Expr::Payload { header: Header::Transport, offset: 0, len: 1, to: REG1 });
-                self.push(Expr::Cmp { from: REG1, differs: false, with: smallvec![echo_request] });
-                self.push(Expr::Redirect);
             }
         }
     }
@@ -325,7 +315,7 @@ impl Lowering {
                 self.load_protocol_and_port(0);
                 self.lookup(SetRef::Named(map.clone()), Some(VERDICT));
             }
-            Statement::SendToOneOf(places) => self.send_to_one_of(places),
+            Statement::SendToOneOf(endpoints) => self.send_to_one_of(endpoints),
             Statement::GotoOneOf(chains) => {
                 let elements = self.choose_slot(&self.scheduler.chain_slots(chains), |chain| RawElement {
                     map_verdict: Some(RawVerdict::Goto(chain.clone())),
@@ -334,12 +324,21 @@ impl Lowering {
                 let set = self.add_anonymous_set(AnonymousKey::Chains, elements);
                 self.lookup(set, Some(VERDICT));
             }
-            Statement::SendTo(place) => {
-                self.push(Expr::Immediate { to: REG1, value: address_bytes(place.ip) });
-                self.push(Expr::Immediate { to: REG1 + 1, value: place.port.to_be_bytes()[..].into() });
+            Statement::SendTo(endpoint) => {
+                self.push(Expr::Immediate { to: REG1, value: address_bytes(endpoint.ip) });
+                self.push(Expr::Immediate { to: REG1 + 1, value: endpoint.port.to_be_bytes()[..].into() });
                 self.nat(REG1 + 1);
             }
             Statement::Masquerade => self.push(Expr::Masquerade),
+            Statement::RedirectPing => {
+                // The protocol number of ICMP and the type of an echo request (RFC 792; RFC 4443).
+                let (icmp, echo_request) = if self.family == Family::V4 { (1, 8) } else { (58, 128) };
+                self.push(Expr::Meta { key: meta::L4PROTO, to: REG1 });
+                self.push(Expr::Cmp { from: REG1, differs: false, with: smallvec![icmp] });
+                self.push(Expr::Payload { header: Header::Transport, offset: 0, len: 1, to: REG1 });
+                self.push(Expr::Cmp { from: REG1, differs: false, with: smallvec![echo_request] });
+                self.push(Expr::Redirect);
+            }
             Statement::Reject => {
                 // "Port unreachable" (RFC 792; RFC 4443).
                 let code = if self.family == Family::V4 { 3 } else { 4 };
@@ -387,9 +386,9 @@ impl Lowering {
         ranges
     }
 
-    fn send_to_one_of(&mut self, places: &[Place]) {
-        let elements = self.choose_slot(&self.scheduler.endpoint_slots(places), |place| RawElement {
-            data: Some(place_bytes(*place)),
+    fn send_to_one_of(&mut self, endpoints: &[EndpointAddress]) {
+        let elements = self.choose_slot(&self.scheduler.endpoint_slots(endpoints), |endpoint| RawElement {
+            data: Some(endpoint_bytes(*endpoint)),
             ..RawElement::default()
         });
         let set = self.add_anonymous_set(AnonymousKey::Destinations, elements);

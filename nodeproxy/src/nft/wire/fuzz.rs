@@ -8,22 +8,23 @@ use super::{
     socket::{Messages, error_of},
 };
 use crate::{
-    endpoint::{Place, Protocol, ServiceKey},
+    endpoint::{EndpointAddress, Protocol, ServiceKey},
     nft::{
-        model::{Base, BaseKind, Chain, Container, Element, Hook, Key, Op, Rule, Side, Statement, Verdict},
+        model::{Base, BaseKind, Chain, Container, Element, Hook, Key, Rule, Side, Statement, Verdict},
+        op::Op,
         shared::{AffinityChain, Policy, Route, SharedSet},
-        step::Step,
     },
 };
 
 /// Steps that use every kind of message and instruction. The kernel's dumps have the same format as these requests.
-fn corpus(family: Family) -> Vec<Step> {
+fn corpus(family: Family) -> Vec<Op> {
     let ip = if family == Family::V4 { "10.0.0.1" } else { "fd00::1" }.parse().unwrap();
-    let (place, key) = (Place { ip, port: 80 }, Key::AddressAndPort(ip, Protocol::Udp, 53));
+    let (endpoint, key) = (EndpointAddress { ip, port: 80 }, Key::AddressAndPort(ip, Protocol::Udp, 53));
     let rules = [
-        Rule::new([Statement::ConnectionIsNew, Statement::Mark(1), Statement::Masquerade]).because("comment"),
+        Rule::new([Statement::ConnectionIsNew, Statement::Mark(1), Statement::Masquerade])
+            .with_comment("comment"),
         Rule::new([Statement::AddressIsLocal(Side::Source), Statement::Reject]),
-        Rule::new([Statement::SendToOneOf(vec![place])]),
+        Rule::new([Statement::SendToOneOf(vec![endpoint])]),
         Rule::new([Statement::GotoOneOf(vec!["c".into()]), Statement::Goto("c".into())]),
     ];
     let base = Some(Base { kind: BaseKind::Nat, hook: Hook::Output, priority: -100 });
@@ -32,24 +33,23 @@ fn corpus(family: Family) -> Vec<Step> {
         name: "c".into(),
         port: (Protocol::Udp, "dns".into()),
         timeout: 9,
-        endpoints: vec![(place, 7)],
+        endpoints: vec![(endpoint, 7)],
     };
     let service = ServiceKey::new("a", "b");
     let route = Route {
         frontend: key,
         service,
         policy: Policy::ExternalLocal,
-        endpoints: vec![place],
-        local: vec![place],
+        endpoints: vec![endpoint],
+        local: vec![endpoint],
     };
     let verdict = Some(Verdict::Goto("c".into()));
     let element = Element { container: Container::ServiceIps, key, verdict, comment: Some("a/b".into()) };
-    let mut steps =
-        Vec::from([Op::AddTable, Op::AddChain(chain.clone()), Op::AddElement(element)].map(Step::Op));
-    steps.push(Step::AddSet(SharedSet::Affinity));
-    steps.extend(Step::rules(&chain, crate::scheduler::Scheduler::SourceHash));
-    steps.extend(Step::shared_rules(&chain.name, affinity.rules()));
-    steps.extend(Step::entries(key, &[], &route.entries()));
+    let mut steps = vec![Op::AddTable, Op::AddChain(chain.clone()), Op::AddElement(element)];
+    steps.push(Op::AddSharedSet(SharedSet::Affinity));
+    steps.extend(Op::rules(&chain, crate::scheduler::Scheduler::SourceHash));
+    steps.extend(Op::shared_rules(&chain.name, affinity.rules()));
+    steps.extend(Op::entries(key, &[], &route.entries()));
     steps
 }
 
@@ -83,11 +83,11 @@ fn decode(bytes: &[u8], family: Family) -> Snapshot {
 fn decoding_inverts_encoding() {
     for family in [Family::V4, Family::V6] {
         let snapshot = decode(&encoded(family), family);
-        let wanted: Vec<_> = corpus(family).iter().filter_map(|step| lower_step(step, family)).collect();
+        let desired: Vec<_> = corpus(family).iter().filter_map(|step| lower_step(step, family)).collect();
         let rules = &snapshot.chains["c"].rules;
-        assert_eq!(rules.len(), wanted.len());
-        for (rule, wanted) in rules.iter().zip(&wanted) {
-            assert!(rule.equals_planned(wanted, &snapshot), "{rule:?} is not {wanted:?}");
+        assert_eq!(rules.len(), desired.len());
+        for (rule, desired) in rules.iter().zip(&desired) {
+            assert!(rule.equals_planned(desired, &snapshot), "{rule:?} is not {desired:?}");
         }
         assert_eq!((snapshot.elements.len(), snapshot.entries.values().flatten().count()), (1, 5));
     }

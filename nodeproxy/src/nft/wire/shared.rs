@@ -2,7 +2,7 @@
 
 use service_api::address::Family;
 
-use super::elements::{RawElement, key_of, place_bytes, place_of, raw_key};
+use super::elements::{RawElement, endpoint_bytes, endpoint_of, key_of, raw_key};
 use crate::{
     endpoint::ServiceKey,
     nft::{
@@ -16,7 +16,7 @@ pub(super) fn raw_entry(frontend: Key, entry: &Entry) -> RawElement {
     match entry {
         Entry::Slot { slot, endpoint, .. } => {
             raw.key.extend_from_slice(&slot.to_ne_bytes());
-            raw.data = Some(place_bytes(*endpoint));
+            raw.data = Some(endpoint_bytes(*endpoint));
         }
         Entry::Size { slots, .. } => raw.key.extend_from_slice(&slots.to_ne_bytes()),
         Entry::Frontend { service, .. } => raw.comment = Some(service.as_str().into()),
@@ -37,7 +37,7 @@ pub(super) fn entry_of(set: SharedSet, raw: &RawElement, family: Family) -> Opti
             numbered().map(|(key, slots)| (key, Entry::Size { local: list.local, slots }))?
         }
         SharedSet::Endpoints(list) => {
-            let endpoint = place_of(raw.data.as_ref()?)?;
+            let endpoint = endpoint_of(raw.data.as_ref()?)?;
             numbered().map(|(key, slot)| (key, Entry::Slot { local: list.local, slot, endpoint }))?
         }
         SharedSet::Affinity => return None,

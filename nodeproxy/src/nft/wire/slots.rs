@@ -15,13 +15,13 @@ use service_api::address::Family;
 
 use super::{
     batch::{Kind, message, of_family},
-    elements::{place_of, raw_key},
+    elements::{endpoint_of, raw_key},
     expr::family_number,
     snapshot::Snapshot,
     socket::{Socket, SocketError},
 };
 use crate::{
-    endpoint::Place,
+    endpoint::EndpointAddress,
     nft::{
         model::Key,
         shared::{EndpointList, Entry, FrontendKind, SharedSet},
@@ -42,7 +42,7 @@ const VALUE_PATH: [u16; 4] = [3, 1, 2, 1];
 struct Slots {
     frontend: Key,
     class: u32,
-    filled: Vec<(u32, Place)>,
+    filled: Vec<(u32, EndpointAddress)>,
 }
 
 impl Slots {
@@ -163,8 +163,8 @@ fn request_start(table: &str, map: &str, family: Family, frontend: Key) -> Vec<u
     request
 }
 
-fn endpoint_in(reply: &[u8]) -> Option<Place> {
-    place_of(VALUE_PATH.into_iter().try_fold(reply.get(Nfgenmsg::len()..)?, find_attr)?)
+fn endpoint_in(reply: &[u8]) -> Option<EndpointAddress> {
+    endpoint_of(VALUE_PATH.into_iter().try_fold(reply.get(Nfgenmsg::len()..)?, find_attr)?)
 }
 
 #[cfg(test)]
@@ -187,7 +187,10 @@ mod tests {
         #[case] slots: &[u32],
         #[case] well_formed: bool,
     ) {
-        let filled = slots.iter().map(|slot| (*slot, Place { ip: [10, 0, 0, 1].into(), port: 80 })).collect();
+        let filled = slots
+            .iter()
+            .map(|slot| (*slot, EndpointAddress { ip: [10, 0, 0, 1].into(), port: 80 }))
+            .collect();
         assert_eq!(Slots { frontend: FRONTEND, class, filled }.is_well_formed(), well_formed);
     }
 

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{
     digest::digest,
-    elements::{RawElement, RawVerdict, place_of},
+    elements::{RawElement, RawVerdict, endpoint_of},
     expr::{Expr, LoweredRule},
 };
 use crate::{
-    endpoint::Place,
+    endpoint::EndpointAddress,
     names::Name,
     nft::{
         model::{Container, Key},
@@ -24,11 +24,11 @@ const MAP: u32 = 8;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct KernelChain {
     /// Type, hook and priority of a base chain.
-    pub base: Option<(String, u32, i32)>,
+    pub(crate) base: Option<(String, u32, i32)>,
     /// Whether the chain's policy is `drop`.
-    pub drops: bool,
+    pub(crate) drops: bool,
     /// The chain's rules.
-    pub rules: Vec<KernelRule>,
+    pub(crate) rules: Vec<KernelRule>,
 }
 
 /// A rule as read from the kernel.
@@ -37,7 +37,7 @@ pub(crate) struct KernelRule {
     /// The instructions, without the elements of the rule's anonymous sets.
     pub(super) rule: LoweredRule,
     /// The names of the rule's anonymous sets.
-    pub anonymous_sets: Vec<Name>,
+    pub(crate) anonymous_sets: Vec<Name>,
     /// The digest of those sets, which the proxy stored with the rule.
     pub(super) digest: Option<Vec<u8>>,
 }
@@ -48,22 +48,22 @@ impl KernelRule {
     }
 
     /// The endpoint of a `dnat to ADDRESS:PORT` rule.
-    fn endpoint(&self) -> Option<Place> {
+    fn endpoint(&self) -> Option<EndpointAddress> {
         match &self.rule.exprs[..] {
             [
                 ..,
                 Expr::Immediate { value: ip, .. },
                 Expr::Immediate { value: port, .. },
                 Expr::Nat { .. },
-            ] => place_of(&[&ip[..], &port[..], &[0, 0]].concat()),
+            ] => endpoint_of(&[&ip[..], &port[..], &[0, 0]].concat()),
             _ => None,
         }
     }
 
     /// The endpoints that the rule itself sends to. Its anonymous sets must have been read.
-    pub(crate) fn endpoints<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = Place> {
+    pub(crate) fn endpoints<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = EndpointAddress> {
         self.anonymous_set_elements(snapshot)
-            .filter_map(|raw| place_of(raw.data.as_ref()?))
+            .filter_map(|raw| endpoint_of(raw.data.as_ref()?))
             .chain(self.endpoint())
     }
 
@@ -82,7 +82,7 @@ impl KernelRule {
     }
 
     /// Returns the rule's endpoint and its session affinity ID, if this rule records clients for `timeout` seconds.
-    fn affinity_id(&self, timeout: u32) -> Option<(Place, u32)> {
+    fn affinity_id(&self, timeout: u32) -> Option<(EndpointAddress, u32)> {
         self.endpoint().zip(self.rule.exprs.windows(2).find_map(|pair| match pair {
             [Expr::Numgen { offset, .. }, Expr::Update { timeout_ms, .. }]
                 if *timeout_ms == u64::from(timeout) * 1000 =>
@@ -94,25 +94,25 @@ impl KernelRule {
     }
 
     /// Whether this rule equals the planned rule.
-    pub(crate) fn equals_planned(&self, wanted: &LoweredRule, snapshot: &Snapshot) -> bool {
+    pub(crate) fn equals_planned(&self, desired: &LoweredRule, snapshot: &Snapshot) -> bool {
         let keys = |rule: &LoweredRule| rule.sets.iter().map(|set| set.key).collect::<Vec<_>>();
-        if self.rule.exprs != wanted.exprs
-            || self.rule.comment != wanted.comment
-            || keys(&self.rule) != keys(wanted)
+        if self.rule.exprs != desired.exprs
+            || self.rule.comment != desired.comment
+            || keys(&self.rule) != keys(desired)
         {
             return false;
         }
         if self.digest.is_some() {
-            return self.digest.as_deref() == digest(wanted).as_ref().map(|digest| &digest[..]);
+            return self.digest.as_deref() == digest(desired).as_ref().map(|digest| &digest[..]);
         }
-        self.anonymous_sets.iter().zip(&wanted.sets).all(|(set_name, wanted)| {
+        self.anonymous_sets.iter().zip(&desired.sets).all(|(set_name, desired)| {
             // The kernel returns elements in its own order.
-            let mut wanted: Vec<&RawElement> = wanted.elements.iter().collect();
+            let mut desired: Vec<&RawElement> = desired.elements.iter().collect();
             let mut in_kernel: Vec<&RawElement> =
                 snapshot.sets.get(set_name).map(|set| set.elements.iter().collect()).unwrap_or_default();
-            wanted.sort();
+            desired.sort();
             in_kernel.sort();
-            wanted == in_kernel
+            desired == in_kernel
         })
     }
 }
@@ -121,17 +121,17 @@ impl KernelRule {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct KernelSet {
     /// Flags (`enum nft_set_flags`).
-    pub flags: u32,
+    pub(crate) flags: u32,
     /// The type of its keys, as the `nft` tool numbers them.
-    pub key_type: u32,
+    pub(crate) key_type: u32,
     /// The type of its values.
-    pub data_type: u32,
+    pub(crate) data_type: u32,
     /// The timeout of its elements, in seconds.
-    pub timeout: u32,
+    pub(crate) timeout: u32,
     /// How many elements the set has. Older kernels do not report this.
-    pub count: Option<u32>,
+    pub(crate) count: Option<u32>,
     /// The set's elements, if it is the anonymous set of a rule.
-    pub elements: Vec<RawElement>,
+    pub(crate) elements: Vec<RawElement>,
 }
 
 impl KernelSet {

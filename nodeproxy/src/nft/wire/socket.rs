@@ -30,7 +30,7 @@ pub enum SocketError {
     Io(#[from] io::Error),
     /// The kernel rejected a message.
     #[error("the kernel rejected message {sequence}: {source}")]
-    Refused {
+    Rejected {
         /// The sequence number of the message.
         sequence: u32,
         /// The kernel's error.
@@ -110,7 +110,7 @@ impl Socket {
         let mut rejection = None;
         let complete = self.drain(|head, body| {
             if head.r#type == NLMSG_ERROR && rejection.is_none() {
-                rejection = error_of(body).map(|source| SocketError::Refused { sequence: head.seq, source });
+                rejection = error_of(body).map(|source| SocketError::Rejected { sequence: head.seq, source });
             }
         })?;
         match rejection {
@@ -174,7 +174,7 @@ impl Socket {
                 if matches!(head.r#type, NLMSG_DONE | NLMSG_ERROR) {
                     self.has_unread_replies = false;
                     return match error_of(body) {
-                        Some(source) => Err(SocketError::Refused { sequence, source }),
+                        Some(source) => Err(SocketError::Rejected { sequence, source }),
                         None if interrupted => Err(SocketError::Disturbed),
                         None => Ok(()),
                     };

@@ -5,7 +5,6 @@
 use std::{
     path::{Path, PathBuf},
     process::Command,
-    time::Duration,
 };
 
 use rstest::rstest;
@@ -24,19 +23,14 @@ fn rules(format: OutputFormat, node: &str) -> Result<String, dump::DumpError> {
     let pods = ["10.7.0.0/16", "fd00:70::/64"].map(|net| net.parse().unwrap());
     let settings = Settings {
         node_name: node.to_owned(),
-        proxy_name: None,
         families: vec![Family::V4, Family::V6],
         rules: RuleSettings {
             local_traffic: LocalTraffic::ClusterCidrs(pods.to_vec()),
             ..RuleSettings::default()
         },
-        health: None,
-        metrics: None,
-        bind_hard_fail: false,
-        sync_period: Duration::from_secs(30),
-        min_sync_period: Duration::ZERO,
+        ..Settings::default()
     };
-    let objects = dump::parse(&std::fs::read_to_string(file("dump.yaml")).unwrap())?;
+    let objects = dump::read(&[file("dump.yaml")])?;
     dump::rules(&objects, &settings, format)
 }
 

@@ -5,7 +5,7 @@
 
 use jiff::Timestamp;
 use rstest::rstest;
-use service_controllers::webhook::CLAIM_NOT_WRITTEN;
+use service_controllers_allocation::webhook::CLAIM_NOT_WRITTEN;
 
 use super::*;
 

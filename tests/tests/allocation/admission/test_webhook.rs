@@ -19,7 +19,7 @@ where
     R: Fn(Value) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Value> + Send + 'static,
 {
-    let authority = service_tls::Authority::generate().unwrap();
+    let authority = service_tls::CertificateAuthority::generate().unwrap();
     let mut tls = Arc::unwrap_or_clone(authority.server_config(&[[127, 0, 0, 1].into()]).unwrap());
     tls.alpn_protocols.clear();
     let tls = TlsAcceptor::from(Arc::new(tls));

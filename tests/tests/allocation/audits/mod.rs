@@ -15,13 +15,9 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
 use service_allocators::PortSharing;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
-use service_controllers::allocation::{self, Gauges, Repair, Settings};
-use service_controllers::controller::Controller;
-use service_controllers::leadership::Leadership;
-use service_controllers::ledger::IN_USE;
-use service_controllers::readiness::Readiness;
-use service_controllers::report::metrics::Metrics;
-use service_controllers::report::reconcile::Listeners;
+use service_controllers_allocation::allocation::{Gauges, Repair, Settings};
+use service_controllers_allocation::ledger::IN_USE;
+use service_controllers_runtime::controller::Controller;
 use service_lab_apiserver::server::Portless;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -89,18 +85,11 @@ fn start_on(
         controllers: controllers.iter().copied().collect(),
         node_ports: NODE_PORTS.parse().unwrap(),
         sharing: PortSharing::WithinService,
-        leadership: Leadership::without_election(),
-        kube_api_qps: 0.0,
-        kube_api_burst: 0,
-        metrics: Metrics::default(),
-        readiness: Readiness::default(),
         repair,
         protect,
         gauges,
-        told: Listeners::default(),
-        failures: Arc::default(),
     };
-    let controllers = tokio::spawn(allocation::start(client.clone(), settings, CancellationToken::new()));
+    let controllers = tokio::spawn(crate::run_ledger(client.clone(), settings, CancellationToken::new()));
     Cluster { services: Api::namespaced(client.clone(), "default"), _lab: lab, client, controllers }
 }
 

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use service_controllers::report::metrics::exposition;
+use service_client::metrics::exposition;
 
 use super::*;
 

@@ -20,7 +20,7 @@ use regex::{Captures, Regex};
 use serde_json::{Value, json};
 use service_allocators::PortSharing;
 use service_allocators::pools::{self, values_of};
-use service_controllers::allocation::{self, Settings};
+use service_controllers_allocation::allocation::Settings;
 use service_lab_apiserver::registry::Allocation;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
 use tokio::sync::watch;
@@ -158,7 +158,7 @@ impl Labs {
             }
         });
         let settings = Settings { sharing, ..crate::settings() };
-        let controller = allocation::start(Client::new(gated, "default"), settings, CancellationToken::new());
+        let controller = crate::run_ledger(Client::new(gated, "default"), settings, CancellationToken::new());
         Self {
             transaction,
             reconcile,

@@ -5,8 +5,8 @@ use futures::FutureExt as _;
 use http::Method;
 use rand::RngExt as _;
 use serde_json::{Value, json};
-use service_controllers::controller::Controller;
-use service_controllers::runtime::{self, Settings};
+use service_controllers::runtime::{ControllerSet, Settings};
+use service_controllers_runtime::controller::Controller;
 use service_lab_apiserver::server::LabConfig;
 use service_tests::servers::lab::{SERVICES, service};
 
@@ -51,7 +51,10 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
             leader_election: start.election,
             ..Settings::default()
         };
-        runtime::start(start.client, settings, start.shutdown).map(|exit| println!("exit: {exit:?}")).boxed()
+        ControllerSet::new(settings)
+            .run(start.client, start.shutdown)
+            .map(|exit| println!("exit: {exit:?}"))
+            .boxed()
     };
     let scenario = Scenario {
         config: LabConfig {

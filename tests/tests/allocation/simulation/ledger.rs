@@ -18,11 +18,12 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use serde_json::{Value, json};
 use service_allocators::pools::Share;
-use service_controllers::controller::Controller;
-use service_controllers::ledger::{self, WatchOptions};
-use service_controllers::report::metrics::WatchMetrics;
-use service_controllers::webhook::{self, Replica, Stage, Webhook, WebhookMetrics};
-use service_controllers::{allocation, runtime};
+use service_controllers::runtime;
+use service_controllers_allocation::allocation;
+use service_controllers_allocation::ledger;
+use service_controllers_allocation::webhook::{self, Replica, Stage, Webhook, WebhookMetrics};
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::report::metrics::WatchMetrics;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
 use service_tests::servers::external_controllers::OWN;
@@ -175,7 +176,6 @@ async fn run_controllers(start: Start, allocates: bool) {
     let ledger_settings = allocation::Settings {
         controllers: audits.into_iter().chain(allocates.then_some(Controller::Allocation)).collect(),
         node_ports: NODE_PORTS.parse().unwrap(),
-        metrics: settings.metrics.clone(),
         ..crate::settings()
     };
     let mut controllers = runtime::ControllerSet::new(settings);
@@ -188,9 +188,8 @@ async fn run_webhook(start: Start, replicas: Replicas) {
     let mut registry = prometheus_client::registry::Registry::default();
     let (metrics, watches) = (WebhookMetrics::register(&mut registry), WatchMetrics::register(&mut registry));
     let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap(), share: Share::WHOLE };
-    let (webhook, watch_options) = (Webhook::new(&settings, metrics), WatchOptions { pools: true });
-    let (_, watching) =
-        ledger::watch_cluster(&client, webhook.ledger(), watch_options, watches, Arc::default(), shutdown);
+    let webhook = Webhook::new(&settings, metrics);
+    let (_, watching) = ledger::watch_cluster(&client, webhook.ledger(), watches, Arc::default(), shutdown);
     let (replica, serving_reviews) = Replica::new(webhook, client, "default", "webhook");
     replicas.lock().insert(name, replica);
     tokio::join!(watching, serving_reviews);

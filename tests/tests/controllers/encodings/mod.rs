@@ -31,7 +31,7 @@ async fn client(
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, server.kubeconfig()).unwrap();
     let inner =
-        connect::connect_with(Some(file.path()), connect::Watched::default(), content_type).await.unwrap();
+        connect::connect(Some(file.path()), connect::ClientHooks::default(), content_type).await.unwrap();
     let seen = Arc::new(Mutex::new(Vec::new()));
     let recorded = Arc::clone(&seen);
     let service = tower::service_fn(move |request: Request<Body>| {

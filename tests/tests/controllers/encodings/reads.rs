@@ -15,7 +15,7 @@ use service_client::{
         stream::{Selectors, WatchEvent, events},
     },
 };
-use service_controllers::ledger::Lean;
+use service_controllers_allocation::ledger::Trimmed;
 use service_nodeproxy::objects as proxy;
 use service_tests::servers::api_server::ApiServer;
 
@@ -42,13 +42,12 @@ async fn assert_same_events<K: Watched>(
     }
 }
 
-/// Creates, updates, lists and deletes the sample objects of `K`, and compares the events in both encodings. If `metadata_only` is true,
-/// the watches request only metadata.
-async fn compare<K: Watched>(server: &ApiServer, metadata_only: bool) {
+/// Creates, updates, lists and deletes the sample objects of `K`, and compares the events in both encodings.
+async fn compare<K: Watched>(server: &ApiServer) {
     let clients = [client(server, ENCODINGS[0]).await, client(server, ENCODINGS[1]).await];
     let start_watches = || {
         let [json, protobuf] = clients.each_ref().map(|(client, _)| {
-            let guard = Guard::new(K::KIND, Arc::new(()), Some(Arc::new(metadata_only.into())));
+            let guard = Guard::new(K::KIND, Arc::new(()));
             // Exclude the objects named `kubernetes`, because the server may update them at any time.
             let fields = Some("metadata.name!=kubernetes".to_owned());
             events::<Lenient<K>>(client.clone(), guard, Selectors { labels: None, fields })
@@ -97,24 +96,19 @@ async fn create_with_invalid_utf8(server: &ApiServer) {
 async fn lists_and_watches_agree() {
     let server = server().await;
     create_with_invalid_utf8(&server).await;
-    compare::<objects::IpAddressWire>(&server, false).await;
-    compare::<Lean<IPAddress>>(&server, false).await;
-    compare::<objects::PodWire>(&server, false).await;
-    compare::<objects::EndpointPodWire>(&server, false).await;
-    compare::<objects::WatchedPod>(&server, false).await;
-    compare::<objects::NodeWire>(&server, false).await;
-    compare::<objects::WatchedNode>(&server, false).await;
-    compare::<objects::ServiceWire>(&server, false).await;
-    compare::<objects::WatchedService>(&server, false).await;
-    compare::<Lean<Service>>(&server, false).await;
-    for metadata_only in [false, true] {
-        compare::<objects::SliceWire>(&server, metadata_only).await;
-        compare::<objects::EndpointsWire>(&server, metadata_only).await;
-    }
-    compare::<proxy::ServiceWire>(&server, false).await;
-    compare::<proxy::SliceWire>(&server, false).await;
-    compare::<proxy::NodeWire>(&server, false).await;
-    compare::<proxy::ServiceCidrWire>(&server, false).await;
+    compare::<objects::IpAddressWire>(&server).await;
+    compare::<Trimmed<IPAddress>>(&server).await;
+    compare::<objects::PodWire>(&server).await;
+    compare::<objects::WatchedPod>(&server).await;
+    compare::<objects::NodeWire>(&server).await;
+    compare::<objects::ServiceWire>(&server).await;
+    compare::<Trimmed<Service>>(&server).await;
+    compare::<objects::SliceWire>(&server).await;
+    compare::<objects::EndpointsWire>(&server).await;
+    compare::<proxy::ServiceWire>(&server).await;
+    compare::<proxy::SliceWire>(&server).await;
+    compare::<proxy::NodeWire>(&server).await;
+    compare::<proxy::ServiceCidrWire>(&server).await;
 }
 
 #[tokio::test]
@@ -134,7 +128,7 @@ async fn an_object_with_invalid_utf8_is_not_lost() {
     assert_eq!(server.client.send(request.unwrap()).await.unwrap().code, 201);
 
     let (client, _) = client(&server, ContentType::Protobuf).await;
-    let guard = Guard::new(objects::EndpointsWire::KIND, Arc::new(()), None);
+    let guard = Guard::new(objects::EndpointsWire::KIND, Arc::new(()));
     let mut listed = events::<Lenient<objects::EndpointsWire>>(client, guard, Selectors::default())
         .filter(|event| std::future::ready(!matches!(event, WatchEvent::ListBegins)));
     let first = listed.next().await;

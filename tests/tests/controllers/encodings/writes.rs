@@ -6,17 +6,19 @@ use http::{Method, Request, header};
 use kube::client::Body;
 use serde_json::{Value, json};
 use service_client::protobuf::ContentType;
-use service_controllers::{
-    api::{ApiServer as _, RequestError, Write},
+use service_client::{
+    api::{RequestError, Write},
+    leadership::Leadership,
+    objects::{EndpointsWire, MetaWire, ObjectKind},
+};
+use service_controllers::runtime::{ControllerSet, Settings};
+use service_controllers_endpoints::requests::{
+    endpoints,
+    slices::{self, SliceWrite},
+};
+use service_controllers_runtime::{
     cache::{Interners, Slice},
     controller::Controller,
-    leadership::Leadership,
-    objects::{EndpointsWire, ObjectKind},
-    requests::{
-        endpoints,
-        slices::{self, SliceWrite},
-    },
-    runtime::{Settings, start},
 };
 use service_controllers_runtime::{client::KubeApi, subsets::Subset};
 use tokio::{sync::mpsc, time::timeout};
@@ -31,14 +33,14 @@ fn slice(object: &Value) -> Slice {
 fn create_request(encoding: ContentType, kind: ObjectKind, object: &Value) -> Write {
     let (namespace, mut interners) = ("default".into(), Interners::default());
     if kind == ObjectKind::Slices {
-        return slices::request_as(encoding, &namespace, &SliceWrite::Create(slice(object))).unwrap();
+        return slices::request(encoding, &namespace, &SliceWrite::Create(slice(object))).unwrap();
     }
     let EndpointsWire { metadata, subsets, .. } = serde_json::from_value(object.clone()).unwrap();
     let subsets: Vec<_> =
         subsets.into_iter().map(|subset| Subset::read(subset, &namespace, &mut interners)).collect();
     let [labels, annotations] =
         [metadata.labels, metadata.annotations].map(|pairs| interners.texts.labels(&pairs.0));
-    endpoints::put_as(encoding, &namespace, &metadata.name.into(), None, &labels, &annotations, &subsets)
+    endpoints::put(encoding, &namespace, &metadata.name.into(), None, &labels, &annotations, &subsets)
         .unwrap()
 }
 
@@ -53,6 +55,10 @@ fn without_generated_metadata(mut object: Value) -> Value {
     object
 }
 
+fn identity(meta: &MetaWire) -> (String, String, String, i64) {
+    (meta.name.clone(), meta.uid.clone(), meta.resource_version.clone(), meta.generation)
+}
+
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn stored_objects_and_errors_agree() {
@@ -64,19 +70,19 @@ async fn stored_objects_and_errors_agree() {
         for kind in [ObjectKind::Slices, ObjectKind::Endpoints] {
             for (_, path, object) in samples(kind) {
                 let create = create_request(encoding, kind, &object);
-                let reply = api.write(&create).await.unwrap().metadata;
+                let reply = identity(&api.write(&create).await.unwrap());
                 assert_eq!([ContentType::of(&create.body), api.content_type()], [encoding; 2]);
                 let exists = api.write(&create).await.unwrap_err();
                 assert!(matches!(exists, RequestError::Exists(_)), "{exists}");
                 let (_, created) = server.client.get(&path).await.unwrap();
-                assert_eq!(reply, serde_json::from_value(created["metadata"].clone()).unwrap());
+                assert_eq!(reply, identity(&serde_json::from_value(created["metadata"].clone()).unwrap()));
                 if kind == ObjectKind::Slices {
                     let update = async |new: Slice| {
                         let write = SliceWrite::Update { old: new.clone().into(), new };
-                        api.write(&slices::request_as(encoding, &"default".into(), &write).unwrap()).await
+                        api.write(&slices::request(encoding, &"default".into(), &write).unwrap()).await
                     };
                     assert_eq!(
-                        update(slice(&created)).await.unwrap().metadata,
+                        identity(&update(slice(&created)).await.unwrap()),
                         reply,
                         "an update dropped a field"
                     );
@@ -115,7 +121,7 @@ async fn the_first_writes_use_the_encoding_of_the_lists() {
         });
         let settings = Settings { controllers: [Controller::Slices].into(), ..Settings::default() };
         tokio::select! {
-            ended = start(kube::Client::new(recording, "default"), settings, CancellationToken::new()) => panic!("{ended:?}"),
+            ended = ControllerSet::new(settings).run(kube::Client::new(recording, "default"), CancellationToken::new()) => panic!("{ended:?}"),
             first = timeout(Duration::from_mins(2), sent.recv()) => assert_eq!(first.unwrap().unwrap(), encoding.as_str()),
         }
     }

@@ -12,7 +12,7 @@ use service_tests::eventually::eventually;
 use service_tests::servers::account::Account;
 use service_tests::servers::api_server::ApiServer;
 use service_tests::servers::external_controllers::{ExternalControllers, SLICES};
-use service_tls::Authority;
+use service_tls::CertificateAuthority;
 use service_tls::server::{Options, serve};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -72,7 +72,7 @@ pub(crate) async fn server_with_webhook(
         Json(json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response}))
     };
     let (authority, listener) =
-        (Authority::generate().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        (CertificateAuthority::generate().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let url = format!("https://{}/", listener.local_addr().unwrap());
     let (tls, router) = (
         authority.server_config(&[Ipv4Addr::LOCALHOST.into()]).unwrap(),

@@ -12,9 +12,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http_body_util::BodyExt as _;
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_client::connect::{Watched, connect};
-use service_controllers::leadership::Leadership;
-use service_controllers::lease::{Candidate, Election};
+use service_client::connect::{ClientHooks, connect};
+use service_client::leadership::Leadership;
+use service_client::protobuf::ContentType;
+use service_controllers_runtime::lease::{Candidate, Election};
 use service_tests::eventually::eventually;
 use service_tests::require;
 use service_tests::servers::api_server::ASSETS;
@@ -129,7 +130,8 @@ async fn the_lease_is_renewed_during_a_large_list_on_the_same_connection() {
     let balancer = Balancer::start(&server.target.authority, &server.target.authority).await;
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&kubeconfig, kubeconfig_text(&format!("https://{}", balancer.address))).unwrap();
-    let client = connect(Some(kubeconfig.path()), Watched::default()).await.unwrap();
+    let client =
+        connect(Some(kubeconfig.path()), ClientHooks::default(), ContentType::default()).await.unwrap();
     let candidate = Candidate {
         namespace: server.namespace.clone(),
         name: "lock".to_owned(),
@@ -138,7 +140,7 @@ async fn the_lease_is_renewed_during_a_large_list_on_the_same_connection() {
         renew_deadline: Duration::from_mins(1),
         retry_period: Duration::from_millis(50),
     };
-    let mut election = Election::new(client.clone(), candidate, Leadership::follower(), Arc::default());
+    let mut election = Election::new(&client, candidate, Leadership::follower(), Arc::default());
     let never_cancelled = CancellationToken::new();
     assert!(election.win(&never_cancelled).await);
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use service_controller_manager::logs::{Line, parse};
+use service_history::logs::{Line, find_lines};
 use service_history::timeline::{Builder, LogLine, Millis, Span, State, Timeline};
 use service_tests::faults::seeds::seeds_in;
 use service_tests::measure::ready_addresses::for_each_event;
@@ -87,7 +87,7 @@ fn build<'a>(lines: impl IntoIterator<Item = (usize, &'a Line)>, namespace: &str
 }
 
 fn timeline_of(log: &str, namespace: &str) -> Timeline {
-    let lines: Vec<Line> = log.lines().filter_map(parse).collect();
+    let lines: Vec<Line> = log.lines().flat_map(find_lines).collect();
     build(lines.iter().map(|line| (0, line)), namespace, "web")
 }
 
@@ -376,7 +376,7 @@ async fn a_timeline_of_any_part_of_the_log_agrees_with_a_watch() {
                 }
                 sleep(Duration::from_millis(60)).await;
             }
-            log.extend(controllers.output().lines().filter_map(parse).map(|line| (process, line)));
+            log.extend(controllers.output().lines().flat_map(find_lines).map(|line| (process, line)));
             server = controllers.kill().await.unwrap();
             for workload in workloads.iter_mut().skip(process % 2).step_by(2) {
                 workload.change(&server).await;

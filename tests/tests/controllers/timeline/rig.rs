@@ -9,8 +9,8 @@ use futures::FutureExt as _;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
-use service_controller_manager::logs::{Line, parse};
 use service_controllers_runtime::report::format::{INTERRUPTED, WATCHING};
+use service_history::logs::{Line, find_lines};
 use service_history::timeline::{Builder, Millis, Outage, OutageLog, Timeline};
 use service_tests::eventually::eventually;
 use service_tests::servers::account::Account;
@@ -145,7 +145,11 @@ pub(super) struct Log {
 impl Log {
     pub(super) fn read(text: String, namespace: &str, now: Option<Millis>) -> Self {
         // The last line may be incomplete.
-        let lines = text.split_inclusive('\n').filter_map(|line| parse(line.strip_suffix('\n')?)).collect();
+        let lines = text
+            .split_inclusive('\n')
+            .filter_map(|line| line.strip_suffix('\n'))
+            .flat_map(find_lines)
+            .collect();
         Self { text, lines, namespace: namespace.to_owned(), now }
     }
 

@@ -2,11 +2,11 @@
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_controller_manager::logs::parse;
 use service_controllers_runtime::report::format::{
     MISSING_ENDPOINTS, PORT_SUSPICION_ENDED, PORT_UNDECLARED, SLICES_CHANGED, SLICES_CURRENT,
     STALE_ENDPOINTS, WATCHING,
 };
+use service_history::logs::find_lines;
 use service_tests::eventually::eventually;
 use service_tests::servers::account::Account;
 use service_tests::servers::external_controllers::{ExternalControllers, PODS, SERVICES, SLICES};
@@ -64,8 +64,8 @@ impl Rig {
 /// Each line that has one of these messages, with the values of these fields.
 fn logged(controllers: &ExternalControllers, messages: &[&str], fields: &[&str]) -> Vec<String> {
     let output = controllers.output();
-    let lines = output.lines().filter_map(parse).filter(|line| messages.contains(&line.message.as_str()));
-    let describe = |line: service_controller_manager::logs::Line| {
+    let lines = output.lines().flat_map(find_lines).filter(|line| messages.contains(&line.message.as_str()));
+    let describe = |line: service_history::logs::Line| {
         let values = fields.iter().filter_map(|name| line.field(name));
         std::iter::once(line.message.as_str()).chain(values).collect::<Vec<_>>().join("; ")
     };

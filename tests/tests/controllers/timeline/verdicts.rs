@@ -10,9 +10,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_controllers::explain::report::Severity;
-use service_controllers::explain::{self, Kind, Settings, Subject};
-use service_controllers::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
+use service_client::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
+use service_controllers_diagnostics::explain::report::Severity;
+use service_controllers_diagnostics::explain::{self, Kind, Settings, Subject};
 use service_controllers_runtime::report::format::SLICES_CHANGED;
 use service_history::timeline::{Millis, Outage, Timeline};
 use service_tests::eventually::eventually;
@@ -352,13 +352,13 @@ impl World {
             (Kind::Endpoints, vec![&self.endpoints]),
         ];
         for (kind, objects) in objects {
-            snapshot.know(kind);
+            snapshot.mark_known(kind);
             for object in objects.into_iter().filter(|object| object.is_object()) {
                 snapshot.add(kind, object.to_string().as_bytes()).unwrap();
             }
         }
         snapshot.settle();
-        let findings = explain::of_service(&snapshot, namespace, &self.name, &Settings::default())
+        let findings = explain::service(&snapshot, namespace, &self.name, &Settings::default())
             .map(|found| found.findings);
         let problems = findings
             .iter()

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::json;
 use service_tests::servers::http::{Client, Target, collect};
-use service_tls::Authority;
+use service_tls::CertificateAuthority;
 use tokio::{
     net::{TcpListener, TcpStream},
     task::JoinSet,
@@ -138,7 +138,7 @@ impl Gateway {
 }
 
 fn new_ca(file: &Path) -> TlsAcceptor {
-    let ca = Authority::generate().unwrap();
+    let ca = CertificateAuthority::generate().unwrap();
     std::fs::write(file, ca.pem()).unwrap();
     ca.server_config(&[[127, 0, 0, 1].into()]).unwrap().into()
 }

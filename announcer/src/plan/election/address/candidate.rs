@@ -16,7 +16,7 @@
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-use super::{AddressElection, HolderState, Phase, REPROBE_INTERVAL, RIVAL_PROBE_INTERVAL, should_offer};
+use super::{AddressElection, HolderState, Phase, REPROBE_INTERVAL, RIVAL_PROBE_INTERVAL};
 use crate::plan::election::peers::PeerClaim;
 use crate::plan::election::round::{OutgoingFrame, Round};
 use crate::plan::model::{Holder, Intent, ProcessId, Stage};
@@ -130,9 +130,7 @@ impl AddressElection {
                     self.stand_by()
                 }
             }
-            Some(PeerClaim { rank: Some(holder_rank), intent: Intent::Keep | Intent::Offer, .. })
-                if holder_rank.attachment > rank.attachment =>
-            {
+            Some(claim) if claim.intent == Intent::Keep && claim.rank.attachment > rank.attachment => {
                 self.stand_by()
             }
             None if self.awaits_last_holder(round) => Phase::Waiting { since: round.now }.into(),
@@ -197,18 +195,12 @@ impl AddressElection {
             }
             rank.takeover_delay(holder_rank, round.timers)
         };
-        let delay_from_claim = if let Some(holder_rank) = claim.rank {
-            delay_against(holder_rank)
-        } else {
-            (claim.intent == Intent::Offer && round.health.has_fresh_cache && !should_offer(rank, round))
-                .then_some(0)
-        };
         // The holder may not have noticed yet that its cache is outdated, so also compute the holder's rank from this node's cache.
-        let is_outranked_in_cache = self.placement(node).is_none_or(|placement| {
-            claim.rank.is_some_and(|holder_rank| delay_against(Rank { placement, ..holder_rank }).is_some())
-        });
+        let is_outranked_in_cache = self
+            .placement(node)
+            .is_none_or(|placement| delay_against(Rank { placement, ..claim.rank }).is_some());
         let is_cache_reliable = round.health.has_fresh_cache && !self.is_cache_suspect;
-        delay_from_claim
+        delay_against(claim.rank)
             .or((is_outranked_in_cache && is_cache_reliable).then(|| round.timers.handover_timeout()))
     }
 
@@ -233,18 +225,18 @@ impl AddressElection {
             }
         };
         let has_answered = self.last_answer >= Some(since);
-        let holder_receives = claim.rank.is_none_or(|holder_rank| holder_rank.receives_frames);
-        let may_proceed = match claim.rank {
-            _ if claim.intent == Intent::Release => true,
+        let may_proceed = if claim.intent == Intent::Release {
+            true
+        } else if claim.rank.receives_frames {
             // The holder's reply proves that the frames of this node reach the link.
-            _ if holder_receives => has_answered,
+            has_answered
+        } else if has_answered {
             // The holder reported that it receives no frames, yet it answered the probe. It has only missed some broadcasts, so it stays.
-            _ if has_answered => {
-                self.outranked_holder = None;
-                round.next = round.now;
-                return Phase::Standby.into();
-            }
-            _ => round.is_due(since + round.timers.timeout),
+            self.outranked_holder = None;
+            round.next = round.now;
+            return Phase::Standby.into();
+        } else {
+            round.is_due(since + round.timers.timeout)
         };
         if !may_proceed && round.may_send_at(next_probe) {
             round.probe_node(address, &self.setup.links, node);

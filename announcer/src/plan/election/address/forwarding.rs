@@ -147,8 +147,7 @@ impl AddressElection {
             && !self.forwarding.previous.is_empty()
         {
             let is_previous_holder = self.forwarding.previous_holders().any(|node| node == own);
-            // Send packets back only if the holder reports that it can forward. Release 0.3 does not report this, and would forward a
-            // returned packet again.
+            // Send packets back only if the holder reports that it can forward. No other holder offers packets.
             //
             // Keep the rule while the address has no holder, because the next holder offers packets before this node learns of the move.
             let is_vacant = self.vacant_since.is_some();

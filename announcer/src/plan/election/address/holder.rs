@@ -10,10 +10,11 @@
 
 use std::net::IpAddr;
 
-use super::{AddressElection, HolderState, RIVAL_PROBE_INTERVAL, should_offer};
+use super::{AddressElection, HolderState, RIVAL_PROBE_INTERVAL};
 use crate::plan::election::peers::PeerClaim;
 use crate::plan::election::round::{OutgoingFrame, Round};
 use crate::plan::model::{Holder, Intent, Stage};
+use crate::plan::rank::ProxyState;
 use crate::plan::timers::Millis;
 
 /// When each announcement of a series is sent, in milliseconds after the start of the series. For IPv6, RFC 4861 allows three
@@ -37,15 +38,17 @@ impl AddressElection {
         state.rank = self.rank(round);
         state.intent = if !is_candidate || (round.stage == Stage::Leaving && !round.awaits_replacement) {
             Intent::Release
-        } else if should_offer(state.rank, round) {
-            Intent::Offer
         } else {
             Intent::Keep
         };
         if self.must_yield(&mut state, claims, round) {
             // `has_yielded` tells the winner to announce the address again, because the neighbours may still use this node's MAC address.
             // After a planned move that is unnecessary, because they have already cached the winner's MAC address.
-            round.has_yielded |= state.intent == Intent::Keep || state.beaten_by.is_none();
+            let expects_successor = state.intent == Intent::Release
+                || !state.rank.placement.is_schedulable
+                || !state.rank.receives_frames
+                || round.proxy == ProxyState::Failed;
+            round.has_yielded |= !expects_successor || state.beaten_by.is_none();
             self.is_cache_suspect = true;
             return None;
         }
@@ -85,7 +88,7 @@ impl AddressElection {
         let mut is_ignored = false;
         for other in claims.iter().filter(|other| other.is_current) {
             let is_stronger = other.holder > Holder { term: state.term, process: round.own };
-            let receives_frames = other.rank.is_none_or(|rank| rank.receives_frames);
+            let receives_frames = other.rank.receives_frames;
             if other.is_less_attached_than(state.rank.attachment) && !is_releasing {
                 if is_stronger {
                     state.term = self.next_term(Some(other.holder));

@@ -196,7 +196,7 @@ impl AddressElection {
     pub(super) fn claim(&self) -> Option<Claim> {
         match self.phase {
             Phase::Holding(HolderState { term, intent, rank, .. }) => {
-                Some(Claim::Holds { term, intent, rank: Some(rank) })
+                Some(Claim::Holds { term, intent, rank })
             }
             _ => self.rival.filter(|_| self.is_new_or_given_back()).map(|rival| Claim::Conflict(rival.mac)),
         }
@@ -371,7 +371,7 @@ impl AddressElection {
         }
         let holder = claim.map(|claim| claim.holder).max(self.answering_holder.map(|(holder, _)| holder));
         if let Some(holder) = holder {
-            let rank = claim.and_then(|claim| claim.rank);
+            let rank = claim.map(|claim| claim.rank);
             let attachment = rank.map_or(self.setup.attachment, |rank| rank.attachment);
             self.electing_since = None;
             // A holder that fell back to its default route has not probed the link to which the address belongs. Another host may still
@@ -430,10 +430,4 @@ impl AddressElection {
         self.electing_since = None;
         self.earlier_host = self.blocked_by.take().or(self.earlier_host);
     }
-}
-
-/// Whether a holder with this rank should offer its address to other nodes. Only announcers of release 0.2 need such an offer, because they
-/// cannot compare ranks.
-fn should_offer(rank: Rank, round: &Round<'_>) -> bool {
-    !rank.placement.is_schedulable || !rank.receives_frames || round.proxy == ProxyState::Failed
 }

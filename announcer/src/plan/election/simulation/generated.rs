@@ -26,12 +26,6 @@ fn seeds() -> Range<u64> {
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-/// Every fourth cluster includes announcers of release 0.2, which do not compare how well nodes can serve an address. Such a cluster gets
-/// only the faults that the older release could handle.
-const fn has_mixed_releases(seed: u64) -> bool {
-    seed % 4 == 3
-}
-
 /// In every fourth cluster, rivals use some of the addresses. Such a cluster gets no link faults, because a node with a faulty link cannot
 /// detect a rival.
 const fn has_rivals(seed: u64) -> bool {
@@ -43,8 +37,7 @@ fn topology(seed: u64) -> World {
     world.clients_send_requests = true;
     world.has_gateway = world.random.random_bool(0.8);
     for node in world.nodes.values_mut() {
-        node.is_unranked = has_mixed_releases(seed) && world.random.random();
-        node.has_second_link = has_mixed_releases(seed) || world.random.random();
+        node.has_second_link = world.random.random();
         node.lacks_ipv6 = world.random.random_bool(0.2);
         node.cannot_forward = world.random.random_bool(0.2);
     }
@@ -70,13 +63,7 @@ fn move_endpoints(world: &mut World, address: IpAddr) {
 fn inject_fault(world: &mut World, seed: u64) -> String {
     let node = world.random.random_range(0..world.nodes.len() as u64);
     let resume_at = world.now + world.random.random_range(400..3000);
-    let kinds = if has_mixed_releases(seed) {
-        7
-    } else if has_rivals(seed) {
-        9
-    } else {
-        15
-    };
+    let kinds = if has_rivals(seed) { 9 } else { 15 };
     let kind = world.random.random_range(0..kinds);
     match kind {
         0 => world.kill(node),

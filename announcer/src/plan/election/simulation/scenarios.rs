@@ -14,6 +14,7 @@ use crate::plan::model::{
     Caveat, Claim, ClaimPage, ElectionResult, Families, ForwardingRule, Heartbeat, Host, Intent, Mac, NodeId,
     ProcessId, Stage,
 };
+use crate::plan::rank::{Health, Rank};
 use crate::quick_or_full;
 
 fn first_address() -> IpAddr {
@@ -487,11 +488,13 @@ fn a_heartbeat_from_another_link_or_an_unknown_node_does_not_displace_the_holder
         world.start(1);
         world.run(SETTLE_TIME);
         let holder = world.client_cache[&first_address()];
-        let claim = Claim::Holds { term: u32::MAX, intent: Intent::Keep, rank: None };
+        let health = Health { has_healthy_proxy: true, has_fresh_cache: true };
+        let rank = Rank { can_resolve_clients: true, receives_frames: true, health, ..Rank::default() };
+        let claim = Claim::Holds { term: u32::MAX, intent: Intent::Keep, rank };
         let heartbeat = Heartbeat {
             sender: ProcessId { node: NodeId(sender), instance: 0 },
             stage: Stage::Running,
-            health: None,
+            health,
             can_forward: Families::default(),
             arrivals: Families::default(),
             lifetime: 3000,

@@ -14,8 +14,8 @@ use crate::plan::candidates::{CachedNode, Eligibility, EndpointState, ServiceInp
 use crate::plan::election::{AddressSetup, Election, OutgoingFrame};
 use crate::plan::interfaces::{AllowedInterfaces, Interface};
 use crate::plan::model::{
-    Candidate, Claim, ElectionResult, Families, ForwardingRule, Heartbeat, Holder, LinkId, Mac, Neighbour,
-    NodeId, ProcessId,
+    Candidate, ElectionResult, Families, ForwardingRule, Heartbeat, Holder, LinkId, Mac, Neighbour, NodeId,
+    ProcessId,
 };
 use crate::plan::rank::ProxyState;
 use crate::plan::timers::{Millis, Timers};
@@ -79,8 +79,6 @@ pub(super) struct Node {
     /// frames.
     pub(super) lacks_uplink: bool,
     pub(super) lacks_carrier: bool,
-    /// Like release 0.2, the node neither sends nor reads ranks, which say how well a node can serve an address.
-    pub(super) is_unranked: bool,
     pub(super) cannot_forward: bool,
 }
 
@@ -375,13 +373,7 @@ impl World {
             let arrives =
                 process.node == from.1 || (is_reached && !is_blocked && !self.random.random_bool(loss));
             if arrives && addressed.is_none_or(|addressed| addressed.contains(id)) {
-                let mut frame = frame.clone();
-                if let Frame::Heartbeat(heartbeat) = &mut frame
-                    && (sender.is_unranked || node.is_unranked)
-                {
-                    remove_ranks(heartbeat);
-                }
-                process.inbox.push((link, Some(from.1), frame));
+                process.inbox.push((link, Some(from.1), frame.clone()));
             }
         }
     }
@@ -586,16 +578,5 @@ impl World {
 
     pub(super) fn election_results(&self, address: IpAddr) -> Vec<&ElectionResult> {
         self.processes.values().map(|process| &process.election_results[&address]).collect()
-    }
-}
-
-fn remove_ranks(heartbeat: &mut Heartbeat) {
-    heartbeat.health = None;
-    heartbeat.can_forward = Families::default();
-    heartbeat.page.iter_mut().for_each(|page| page.predecessors.clear());
-    for (_, claim) in heartbeat.page.iter_mut().flat_map(|page| &mut page.claims) {
-        if let Claim::Holds { rank, .. } = claim {
-            *rank = None;
-        }
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn audit_addresses(
 ) -> AuditPlan {
     let mut plan = AuditPlan::default();
     // A Service that is being deleted keeps its addresses until it is gone.
-    if !cache.knows_addresses() || cache.service(key).is_some_and(CachedService::is_being_deleted) {
+    if !cache.knows_addresses() || cache.service(key).is_some_and(|service| service.is_being_deleted) {
         return plan;
     }
     if !is_consistent(cache, key) {
@@ -72,13 +72,13 @@ fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, pla
             //
             // Example: a slow update of the Service deletes the IPAddress, and the audit recreates it. The update is then stored
             // without the address, so the new IPAddress is unused.
-            if record.parent_uid.is_some() && !record.is_assumed() && !record.is_being_deleted() {
+            if record.parent_uid.is_some() && !record.is_assumed() && !record.is_being_deleted {
                 plan.releases.push(record.clone());
             }
             plan.recheck_after = Some(plan.recheck_after.unwrap_or(LEAK_GRACE).min(remaining_grace));
             continue;
         }
-        let managed = record.managed && !record.is_being_deleted();
+        let managed = record.managed && !record.is_being_deleted;
         compared.push(AddressRecord { address, parent: record.parent.clone(), managed });
     }
     let claim = service.map(|service| Claim { ports: Vec::new(), ..service.claim() });
@@ -112,11 +112,11 @@ fn plan_finalizers(cache: &LedgerCache, key: &ServiceKey, protect: bool, plan: &
         |address| cache.service(key).is_some_and(|service| service.has_value(Value::Address(address)));
     for record in address_records_of(cache, key) {
         let needs_finalizer = protect && record.address().is_some_and(is_in_use);
-        match (needs_finalizer, record.has_finalizer()) {
-            (true, false) if !record.is_being_deleted() && !record.is_assumed() => {
+        match (needs_finalizer, record.has_finalizer) {
+            (true, false) if !record.is_being_deleted && !record.is_assumed() => {
                 plan.add_finalizers.push(record.clone());
             }
-            (false, true) if record.is_being_deleted() || !protect => {
+            (false, true) if record.is_being_deleted || !protect => {
                 plan.remove_finalizers.push(record.clone());
             }
             _ => {}

@@ -86,8 +86,7 @@ impl PolicyAudit {
                 .find(|(seen, _)| *seen == report)
                 .map_or(now + REPORT_DELAY, |(_, due)| *due);
             if due <= now {
-                let event =
-                    service_warning(controller, key, uid.clone(), report.reason, report.message.clone());
+                let event = service_warning(key, uid.clone(), report.reason, report.message.clone());
                 attempt.warn(event, (report.value, &report.object));
             }
             schedule.push((report, due));

@@ -17,7 +17,7 @@ use crate::ledger::{CachedService, LedgerCache, RecordKind};
 pub(super) fn audit_node_ports(cache: &LedgerCache, key: &ServiceKey) -> AuditPlan {
     let mut plan = AuditPlan::default();
     let service = cache.service(key);
-    if service.is_some_and(CachedService::is_being_deleted) {
+    if service.is_some_and(|service| service.is_being_deleted) {
         return plan;
     }
     let mut desired = Vec::new();
@@ -33,7 +33,7 @@ pub(super) fn audit_node_ports(cache: &LedgerCache, key: &ServiceKey) -> AuditPl
             && cache.serves("nodeports")
             && record.managed
             && !record.is_assumed()
-            && !record.is_being_deleted()
+            && !record.is_being_deleted
             && !desired.iter().any(|desired| desired.is_for(record))
             && !is_about_to_be_assigned(service, record)
     });

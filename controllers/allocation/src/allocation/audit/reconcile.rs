@@ -10,11 +10,11 @@ use std::time::Duration;
 use foldhash::{HashMap, HashSet};
 use parking_lot::Mutex;
 use service_allocators::{Finding, ServiceKey};
-use service_client::api::Answer;
+use service_client::api::RequestResult;
 use service_client::text::Uid;
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Reconciler};
-use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
@@ -62,7 +62,7 @@ pub(crate) struct TrackedFinding {
     /// The time at which the finding will have persisted long enough to be reported and repaired.
     due: Instant,
     /// Its Event, once fresh reads have confirmed the finding.
-    event: Option<Note>,
+    event: Option<ObjectEvent>,
 }
 
 impl Reconciler for Audit {
@@ -118,7 +118,7 @@ impl Audit {
     }
 
     /// Audits one Service. Returns when to audit it again.
-    async fn audit(&self, attempt: &Attempt, key: &ServiceKey) -> Answer<Option<Duration>> {
+    async fn audit(&self, attempt: &Attempt, key: &ServiceKey) -> RequestResult<Option<Duration>> {
         let plan = self.ledger.with(|cache| self.plan(cache, key));
         let recheck_after = plan.recheck_after.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
         if plan.is_clean() {
@@ -174,7 +174,7 @@ impl Audit {
 
     /// Reads the records and then the Service, in the order in which an API server writes them. Returns whether the cache
     /// is now current for all of them.
-    async fn confirm(&self, key: &ServiceKey, plan: &AuditPlan) -> Answer<bool> {
+    async fn confirm(&self, key: &ServiceKey, plan: &AuditPlan) -> RequestResult<bool> {
         let finding_records = plan.findings.iter().filter_map(plan::record_of);
         let released_records = plan
             .releases
@@ -213,36 +213,40 @@ impl Audit {
         }
     }
 
-    fn event(&self, cache: &LedgerCache, finding: &Finding) -> Note {
+    fn event(&self, cache: &LedgerCache, finding: &Finding) -> ObjectEvent {
         let (kind, api_version, namespace, name) = match (finding.service(), plan::record_of(finding)) {
             (Some(service), _) => ("Service", "v1", service.namespace().into(), service.name().into()),
             (None, Some((_, name))) => ("IPAddress", "networking.k8s.io/v1", "".into(), name.as_str().into()),
             (None, None) => ("Service", "v1", "".into(), "".into()),
         };
-        Note {
-            kind,
-            api_version,
+        ObjectEvent {
+            kind: kind.into(),
+            api_version: api_version.into(),
             namespace,
             name,
             uid: uid_of(cache, finding),
             warning: true,
             reason: messages::reason(cache, finding),
             message: messages::message(cache, finding, self.repair == Repair::Safe),
-            controller: self.controller,
         }
     }
 
     /// Adds the finalizer to records, or removes it.
-    async fn set_finalizers(&self, attempt: &Attempt, records: &[Record], present: bool) -> Answer<()> {
+    async fn set_finalizers(
+        &self,
+        attempt: &Attempt,
+        records: &[Record],
+        present: bool,
+    ) -> RequestResult<()> {
         for record in records {
             let stored = ignore_conflict(self.server.set_finalizer(attempt, record, present).await)?;
             // A deleted record is gone once it has lost the finalizer.
-            self.cache_response(stored.filter(|stored| !stored.is_being_deleted() || stored.has_finalizer()));
+            self.cache_response(stored.filter(|stored| !stored.is_being_deleted || stored.has_finalizer));
         }
         Ok(())
     }
 
-    async fn repair(&self, attempt: &Attempt, plan: &AuditPlan) -> Answer<()> {
+    async fn repair(&self, attempt: &Attempt, plan: &AuditPlan) -> RequestResult<()> {
         self.set_finalizers(attempt, &plan.remove_finalizers, false).await?;
         for desired in &plan.creates {
             self.cache_response(ignore_conflict(self.server.create(attempt, desired).await)?);

@@ -205,7 +205,8 @@ fn audit_addresses_keeps_a_finalizer_on_addresses_in_use(
         add_address(cache, "10.96.0.5", "a", true, 0);
         let mut record = cache.record(RecordKind::Address, "10.96.0.5").unwrap().clone();
         // `guarded` means that the record has the finalizer, and `going` that it is being deleted.
-        (record.guarded, record.going, record.version) = (has_finalizer, is_being_deleted, 9);
+        (record.has_finalizer, record.is_being_deleted, record.version) =
+            (has_finalizer, is_being_deleted, 9);
         cache.set_record(record, NOW);
         let plan = audit_addresses(cache, &key("a"), protect, NOW);
         assert_eq!((plan.add_finalizers.len(), plan.remove_finalizers.len()), changes);

@@ -72,7 +72,7 @@ pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp)
 fn event_for(
     range: &NodePortRange,
     before: &NodePortRangeStatus,
-    ready: &WantedCondition,
+    ready: &DesiredCondition,
     ports: Option<BandFill>,
 ) -> Option<(&'static str, String)> {
     let was_terminating = before.conditions.iter().any(|condition| condition.reason == TERMINATING);
@@ -93,7 +93,7 @@ fn conditions(
     cache: &LedgerCache,
     range: &NodePortRange,
     before: &NodePortRangeStatus,
-    ready: WantedCondition,
+    ready: DesiredCondition,
     now: Timestamp,
 ) -> Vec<Condition> {
     let generation = range.metadata.generation;
@@ -120,9 +120,9 @@ fn is_within(range: &NodePortRange, ports: service_allocators::NodePortRange) ->
 }
 
 /// The `Compliant` condition of a pool or range with these violations.
-pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> WantedCondition {
+pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> DesiredCondition {
     let Some((_, first)) = violations.first() else {
-        return WantedCondition {
+        return DesiredCondition {
             kind: COMPLIANT,
             is_true: true,
             reason: "NoViolations".to_owned(),
@@ -137,7 +137,7 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> WantedCond
     if violations.len() > MAX_NAMED_SERVICES {
         named.push(format!("and {} more", violations.len() - MAX_NAMED_SERVICES));
     }
-    WantedCondition {
+    DesiredCondition {
         kind: COMPLIANT,
         is_true: false,
         reason: first.reason().to_owned(),
@@ -145,13 +145,13 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> WantedCond
     }
 }
 
-fn status_summary(wanted: &WantedCondition, ports: Option<BandFill>) -> String {
+fn status_summary(desired: &DesiredCondition, ports: Option<BandFill>) -> String {
     let used = ports.map_or_else(String::new, |BandFill { lower, upper }| {
         let used = lower.used.saturating_add(upper.used);
         let all = used.saturating_add(lower.free).saturating_add(upper.free);
         format!(", {used} of {all} ports used")
     });
-    format!("{}{used}", wanted.summary())
+    format!("{}{used}", desired.summary())
 }
 
 /// The write that adds or removes our finalizer, or `None` if no change is needed.
@@ -166,42 +166,42 @@ fn set_finalizer(meta: &ObjectMeta, is_wanted: bool) -> Option<PlannedPatch> {
     Some(PlannedPatch { patch: json!({"metadata": {"finalizers": finalizers}}), summary: summary.to_owned() })
 }
 
-/// The wanted state of a condition.
+/// The desired state of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct WantedCondition {
+pub(crate) struct DesiredCondition {
     pub(crate) kind: &'static str,
     pub(crate) is_true: bool,
     pub(crate) reason: String,
     pub(crate) message: String,
 }
 
-impl WantedCondition {
+impl DesiredCondition {
     /// The condition for the log, such as `Ready is true (InUse)`.
     pub(crate) fn summary(&self) -> String {
         format!("{} is {} ({})", self.kind, self.is_true, self.reason)
     }
 }
 
-/// Returns `before` with the condition `wanted` added or updated. That condition's transition time is kept unless its status changes.
+/// Returns `before` with the condition `desired` added or updated. That condition's transition time is kept unless its status changes.
 pub(crate) fn with_condition(
     before: &[Condition],
-    wanted: WantedCondition,
+    desired: DesiredCondition,
     generation: Option<i64>,
     now: Timestamp,
 ) -> Vec<Condition> {
     let mut conditions = before.to_vec();
-    let status = if wanted.is_true { "True" } else { "False" };
-    let position = conditions.iter().position(|condition| condition.type_ == wanted.kind);
+    let status = if desired.is_true { "True" } else { "False" };
+    let position = conditions.iter().position(|condition| condition.type_ == desired.kind);
     let unchanged = position.map(|index| &conditions[index]).filter(|old| old.status == status);
     let last_transition_time = unchanged.map_or_else(
         || Time(Timestamp::from_second(now.as_second()).unwrap_or(now)),
         |old| old.last_transition_time.clone(),
     );
     let condition = Condition {
-        type_: wanted.kind.to_owned(),
+        type_: desired.kind.to_owned(),
         status: status.to_owned(),
-        reason: wanted.reason,
-        message: wanted.message,
+        reason: desired.reason,
+        message: desired.message,
         last_transition_time,
         observed_generation: generation,
     };
@@ -226,7 +226,7 @@ fn precedence(role: Role) -> u8 {
 }
 
 /// The Ready condition of a range that is not being deleted.
-fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedCondition {
+fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> DesiredCondition {
     let name = range.metadata.name.as_deref().unwrap_or_default();
     let overlaps = cache.port_ranges().iter().filter(|(other, object)| {
         *other != name
@@ -250,7 +250,7 @@ fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedConditio
     }
     if range.spec.first_port > range.spec.last_port {
         let message = "lastPort must not be less than firstPort".to_owned();
-        return WantedCondition { kind: "Ready", is_true: false, reason: "NoPorts".to_owned(), message };
+        return DesiredCondition { kind: "Ready", is_true: false, reason: "NoPorts".to_owned(), message };
     }
     if let Some(limit) = cache.allocations().ports.limit()
         && range.spec.role != Role::Excluded
@@ -260,14 +260,14 @@ fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedConditio
             "the API server accepts only node ports {limit}; recreate this range within those ports, or change --service-node-port-range \
              on the API server, the ledger and the webhook"
         );
-        return WantedCondition {
+        return DesiredCondition {
             kind: "Ready",
             is_true: false,
             reason: "OutsideServerRange".to_owned(),
             message,
         };
     }
-    WantedCondition { kind: "Ready", is_true: true, reason: "InUse".to_owned(), message }
+    DesiredCondition { kind: "Ready", is_true: true, reason: "InUse".to_owned(), message }
 }
 
 /// The allocated ports that lie in this range and in no other, each with its Service.
@@ -293,7 +293,7 @@ fn blocking_ports(cache: &LedgerCache, range: &NodePortRange) -> Vec<(u16, Strin
 }
 
 /// The Ready condition of a range whose deletion is blocked by these ports.
-fn terminating_condition(blocking_ports: &[(u16, String)]) -> WantedCondition {
+fn terminating_condition(blocking_ports: &[(u16, String)]) -> DesiredCondition {
     let owners: BTreeSet<&str> = blocking_ports.iter().map(|(_, owner)| owner.as_str()).collect();
     let named: Vec<&str> = owners.iter().copied().take(MAX_NAMED_SERVICES).collect();
     let more = match owners.len().saturating_sub(MAX_NAMED_SERVICES) {
@@ -308,7 +308,7 @@ fn terminating_condition(blocking_ports: &[(u16, String)]) -> WantedCondition {
         blocking_ports.len(),
         named.join(", ")
     );
-    WantedCondition { kind: "Ready", is_true: false, reason: TERMINATING.to_owned(), message }
+    DesiredCondition { kind: "Ready", is_true: false, reason: TERMINATING.to_owned(), message }
 }
 
 fn is_full(ports: Option<BandFill>) -> bool {

@@ -9,11 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::json;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Availability, Kind, Level, Seconds};
-use service_api::crds::cooling::{self, CoolingPort};
 use service_api::crds::servicepool::{MAX_COOLING, User};
 use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
 
-use super::plan::{PlannedPatch, RangeDecision, WantedCondition, compliance, with_condition};
+use super::plan::{DesiredCondition, PlannedPatch, RangeDecision, compliance, with_condition};
 use crate::allocation::audit::policy::RESERVATION_UNUSED;
 use crate::ledger::LedgerCache;
 use crate::report::words::few;
@@ -50,7 +49,7 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let has_risen = fullness.level > recorded_usage_level(&before.conditions);
     let event =
         has_risen.then(|| (fullness.level.reason(), usage_message(&fullness.text, &users(fullness.kind))));
-    let filling_condition = WantedCondition {
+    let filling_condition = DesiredCondition {
         kind: FILLING,
         is_true: fullness.level != Level::Normal,
         reason: fullness.level.reason().to_owned(),
@@ -75,6 +74,7 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
         node_ports: fill(Kind::Port),
         largest_users: users(None),
         cooling_down: Vec::new(),
+        cooling_ports: before.cooling_ports,
     };
     let cooling = cache.pool_state().cooling_down(name, now.as_second(), MAX_COOLING);
     // The status lists the end time of each cool-down, so the expiry of a cool-down needs no write.
@@ -84,14 +84,14 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let differs = pool.status.as_ref() != Some(&status);
     status.cooling_down = cooling;
     let status = differs.then(|| {
-        let ports = cache.pool_state().cooling_ports(name, now.as_second(), MAX_COOLING);
-        PlannedPatch { patch: status_patch(&status, &ports), summary }
+        status.cooling_ports = cache.pool_state().cooling_ports(name, now.as_second(), MAX_COOLING);
+        PlannedPatch { patch: status_patch(&status), summary }
     });
     RangeDecision { finalizers: None, status, event }
 }
 
 /// A pool is ready if it has usable values of every kind that it lists.
-fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCondition {
+fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage) -> DesiredCondition {
     let faults = cache.pool_state().faults().iter().filter(|fault| fault.pool == name);
     let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
     let empty = usage.iter().find(|(_, values)| values.total_size() == 0);
@@ -109,11 +109,11 @@ fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCond
     } else {
         format!("{message}; {}; remove the overlap or change a priority", few(ties.into_iter()))
     };
-    WantedCondition { kind: "Ready", is_true: is_ready, reason: reason.to_owned(), message }
+    DesiredCondition { kind: "Ready", is_true: is_ready, reason: reason.to_owned(), message }
 }
 
 /// Whether every stored Service follows the pool's rules.
-fn compliant_condition(cache: &LedgerCache, name: &str) -> WantedCondition {
+fn compliant_condition(cache: &LedgerCache, name: &str) -> DesiredCondition {
     let mut found: Vec<_> =
         cache.violations().filter(|(_, violation)| violation.pool() == Some(name)).collect();
     found.sort_by_key(|(_, violation)| violation.is_fallback());
@@ -134,14 +134,14 @@ fn missed_reservations(cache: &LedgerCache, pool: &ServicePool, now: Seconds) ->
 }
 
 /// The condition of a ServicePool or a LoadBalancerPool whose missed reservations have these `messages`.
-pub(crate) fn reservations_condition(messages: Vec<String>) -> WantedCondition {
+pub(crate) fn reservations_condition(messages: Vec<String>) -> DesiredCondition {
     let is_true = messages.is_empty();
     let (reason, message) = if is_true {
         ("NoneMissed", "no Service has missed its reservation".to_owned())
     } else {
         (RESERVATION_UNUSED, few(messages.into_iter()))
     };
-    WantedCondition { kind: "ReservationsHonored", is_true, reason: reason.to_owned(), message }
+    DesiredCondition { kind: "ReservationsHonored", is_true, reason: reason.to_owned(), message }
 }
 
 /// The end of the Ready message, which names the parts of a pool that are outside all ranges.
@@ -153,15 +153,14 @@ fn outside_ranges_suffix(cache: &LedgerCache, name: &str) -> String {
 }
 
 /// The merge patch that replaces the whole status. It removes the fields that the new status omits.
-fn status_patch(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json::Value {
+fn status_patch(status: &ServicePoolStatus) -> serde_json::Value {
     let mut patch = json!({"status": status});
-    for field in ["ipv4", "ipv6", "nodePorts", "largestUsers", "coolingDown"] {
+    for field in ["ipv4", "ipv6", "nodePorts", "largestUsers", "coolingDown", "coolingPorts"] {
         // An explicit null deletes the field.
         if patch["status"].get(field).is_none() {
             patch["status"][field] = serde_json::Value::Null;
         }
     }
-    patch["status"][cooling::FIELD] = json!((!ports.is_empty()).then_some(ports));
     patch
 }
 

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use service_client::api::{Answer, Resource};
+use service_client::api::RequestResult;
+use service_client::objects::ObjectKind;
 use service_client::text::Text;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
-use service_controllers_runtime::report::note::ObjectEvent;
+use service_controllers_runtime::report::events::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 
 use super::plan::{self, PlannedPatch, RangeDecision};
@@ -72,7 +73,7 @@ impl RangeController {
             Some((pools::decide(cache, pool, now), pool.clone(), expiry))
         });
         let Some((decision, pool, expiry)) = planned else { return Ok(None) };
-        self.apply(attempt, Resource::Pools, &pool, decision).await?;
+        self.apply(attempt, ObjectKind::Pools, &pool, decision).await?;
         Ok(expiry.map(|until| Duration::from_secs(until.abs_diff(now.as_second())).min(LONGEST_WAIT)))
     }
 
@@ -84,7 +85,7 @@ impl RangeController {
             Some((plan::decide(cache, range, now), range.clone()))
         });
         if let Some((decision, range)) = planned {
-            self.apply(attempt, Resource::NodePortRanges, &range, decision).await?;
+            self.apply(attempt, ObjectKind::NodePortRanges, &range, decision).await?;
         }
         Ok(None)
     }
@@ -94,10 +95,10 @@ impl RangeController {
     async fn apply<K: kube::Resource<DynamicType = ()> + Sync>(
         &self,
         attempt: &Attempt,
-        resource: Resource,
+        resource: ObjectKind,
         object: &K,
         decision: RangeDecision,
-    ) -> Answer<()> {
+    ) -> RequestResult<()> {
         if let Some(PlannedPatch { patch, summary }) = decision.finalizers {
             attempt.decided(|| summary);
             return self.patcher.merge(attempt, (resource, object), None, patch).await.map(drop);
@@ -106,7 +107,7 @@ impl RangeController {
         attempt.decided(|| summary);
         let is_stored = self.patcher.merge(attempt, (resource, object), Some("status"), patch).await?;
         if let Some((reason, message)) = decision.event.filter(|_| is_stored) {
-            attempt.event(ObjectEvent::warning(object, reason, message));
+            attempt.emit(ObjectEvent::warning(object, reason, message));
         }
         Ok(())
     }

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use service_allocators::ServiceKey;
-use service_client::api::{Answer, RequestError};
-use service_controllers_runtime::controller::Controller;
+use service_client::api::{RequestError, RequestResult};
 use service_controllers_runtime::reconcile::Attempt;
 
 use super::log::StoredWrites;
@@ -48,7 +47,7 @@ pub(super) struct Writer<'a> {
 
 impl Writer<'_> {
     /// Sends the writes of a plan, and logs the writes that the API server stored.
-    pub(super) async fn apply(self, plan: &Plan) -> Answer<Applied> {
+    pub(super) async fn apply(self, plan: &Plan) -> RequestResult<Applied> {
         if !plan.has_writes() {
             return Ok(Applied::Completely);
         }
@@ -68,13 +67,7 @@ impl Writer<'_> {
         let Some((uid, _)) = &plan.service_version else { return };
         for message in plan.ambiguous_reservations.iter().cloned() {
             let reason = "AmbiguousReservation";
-            self.attempt.emit(service_warning(
-                Controller::Allocation,
-                self.key,
-                uid.clone(),
-                reason,
-                message,
-            ));
+            self.attempt.emit(service_warning(self.key, uid.clone(), reason, message));
         }
     }
 
@@ -82,7 +75,7 @@ impl Writer<'_> {
         self,
         plan: &'p Plan,
         stored: &mut StoredWrites<'p>,
-    ) -> Answer<Applied> {
+    ) -> RequestResult<Applied> {
         let allocated = self.allocate(plan, stored).await;
         if allocated == Ok(Applied::UntilConflict) {
             return allocated;
@@ -105,7 +98,7 @@ impl Writer<'_> {
 
     /// Stores the planned records, and patches the Service only if those writes succeed. If the Service requests a value that
     /// another Service holds, the plan has no write for that value, and the patch is still sent.
-    async fn allocate<'p>(self, plan: &'p Plan, stored: &mut StoredWrites<'p>) -> Answer<Applied> {
+    async fn allocate<'p>(self, plan: &'p Plan, stored: &mut StoredWrites<'p>) -> RequestResult<Applied> {
         // The records are independent of each other, so they are created concurrently.
         let results = join_all(plan.creates.iter().map(|desired| self.create(desired))).await;
         let created =
@@ -129,7 +122,7 @@ impl Writer<'_> {
     ///
     /// A record that already belongs to this Service counts as created, and is not reclaimed. A former leader may be deleting the record at
     /// that moment. This is safe, because the deletion enqueues the Service and the next reconcile creates the record again.
-    async fn create(self, desired: &DesiredRecord) -> Answer<Applied> {
+    async fn create(self, desired: &DesiredRecord) -> RequestResult<Applied> {
         match self.server.create(self.attempt, desired).await {
             Ok(record) => {
                 self.ledger.with(|cache| cache.apply_record_response(record, now()));
@@ -159,7 +152,7 @@ impl Writer<'_> {
 
     /// Reclaims a record. If the record has changed on the server, or its create request got no response (`is_assumed`), this only
     /// refreshes the cached copy.
-    async fn reclaim(self, record: &Record, desired: &DesiredRecord) -> Answer<Applied> {
+    async fn reclaim(self, record: &Record, desired: &DesiredRecord) -> RequestResult<Applied> {
         if !record.is_assumed() {
             match self.server.reclaim(self.attempt, record, desired).await {
                 Ok(reclaimed) => {
@@ -174,7 +167,7 @@ impl Writer<'_> {
         Ok(Applied::UntilConflict)
     }
 
-    async fn patch_service(self, plan: &Plan) -> Answer<Applied> {
+    async fn patch_service(self, plan: &Plan) -> RequestResult<Applied> {
         let (Some(patch), Some(version)) = (&plan.patch, &plan.service_version) else {
             return Ok(Applied::Completely);
         };
@@ -207,7 +200,7 @@ impl Writer<'_> {
 
     /// Whether the record's parent Service has been deleted. This asks the API server, because a Service that is missing
     /// from the cache may just be new.
-    async fn confirm_parent_is_deleted(self, record: &Record) -> Answer<bool> {
+    async fn confirm_parent_is_deleted(self, record: &Record) -> RequestResult<bool> {
         let service = self.server.service(self.key).await?;
         let parent =
             service.filter(|service| service.metadata.uid.as_deref().map(Into::into) == record.parent_uid);
@@ -218,7 +211,7 @@ impl Writer<'_> {
     }
 
     /// Deletes a record. Returns whether that made its value free.
-    async fn release(self, record: &Record) -> Answer<bool> {
+    async fn release(self, record: &Record) -> RequestResult<bool> {
         // The preconditions of a delete need the UID and the version. An assumed record has neither, because its create request got
         // no response.
         let stored = if record.is_assumed() {
@@ -239,7 +232,7 @@ impl Writer<'_> {
 }
 
 /// Turns the API server's rejection of a patch into `UntilRejection`. Any other failure stays an error.
-fn rejection_or_error(error: RequestError) -> Answer<Applied> {
+fn rejection_or_error(error: RequestError) -> RequestResult<Applied> {
     match error {
         RequestError::Rejected { code, message } => Ok(Applied::UntilRejection { code, message }),
         error => Err(error),

@@ -7,13 +7,11 @@
 //! patching the Service. The other values come from the planner of `service-allocators`, which applies the ServicePools and prefers the
 //! upper band of a range.
 
-use std::net::IpAddr;
-
-use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::api::core::v1::Service;
 use rand::Rng;
-use service_allocators::plan::{PriorAllocations, Source};
+use service_allocators::plan::PriorAllocations;
 use service_allocators::pools::{Chooser, Hints, Seconds, Value};
-use service_allocators::{AddressError, AddressLedger, Family, PlanError, PortError, PortLedger, ServiceKey};
+use service_allocators::{AddressError, FailureCause, PlanError, PortError, ServiceKey};
 use service_api::crds::nodeport::Purpose;
 use service_api::service::{ports, spec_of};
 
@@ -39,29 +37,21 @@ pub(super) fn fill_in_values(
     let mut hints = Hints::default();
     hints.leaked = rejected.to_vec();
     hints.inherited = inherited_addresses(cache, key, uid)
-        .filter(|record| !record.is_being_deleted())
+        .filter(|record| !record.is_being_deleted)
         .filter_map(Record::value)
         .collect();
     let mut plan_with = |reusable: &PriorAllocations| {
         let chooser = Chooser::new(cache.pool_state(), pending, cache.labels(key.namespace()), now, rng);
-        let mut source = ReasonTracker {
-            source: chooser.with_hints(&hints),
-            reason: Reason::AllocationFailed,
-            cause: None,
-        };
         let mut service = pending.clone();
-        let message = match cache.allocations().plan_missing(&mut service, reusable, &mut source) {
-            Ok(()) => return Ok(service),
-            Err(PlanError::Internal(message)) => message,
-            Err(error @ PlanError::Invalid(_)) => error.to_string(),
-        };
-        Err(Problem { reason: source.reason, message, cause: source.cause })
+        let planned =
+            cache.allocations().plan_missing(&mut service, reusable, &mut chooser.with_hints(&hints));
+        planned.map(|()| service).map_err(problem_of)
     };
     // A value that another Service has requested in the meantime is left to that Service.
     let reusable_records = || {
         cache.records_of(key).filter(|record| {
             record.parent_uid.as_ref() == Some(uid)
-                && !record.is_being_deleted()
+                && !record.is_being_deleted
                 && record.value().is_some_and(|value| !cache.is_held_by_another(value, key))
         })
     };
@@ -116,63 +106,18 @@ fn is_for_another_port(record: &Record, pending: &Service) -> bool {
     })
 }
 
-/// Wraps a [`Source`] to learn which range was full, because the planner's error has only a message.
-struct ReasonTracker<S> {
-    source: S,
-    reason: Reason,
-    cause: Option<String>,
-}
-
-#[deny(clippy::missing_trait_methods)]
-impl<S: Source> Source for ReasonTracker<S> {
-    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
-        let chosen = self.source.choose_address(ledger, family);
-        self.cause = chosen.as_ref().err().map(|error| format!("{family}: {error}"));
-        if chosen == Err(AddressError::Full) {
-            self.reason = Reason::ServiceCidrFull;
-        }
-        chosen
-    }
-
-    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
-        self.choose_port_for(None, ledger, except)
-    }
-
-    fn choose_port_for(
-        &mut self,
-        port: Option<&ServicePort>,
-        ledger: &PortLedger,
-        except: &[u16],
-    ) -> Result<u16, PortError> {
-        let chosen = self.source.choose_port_for(port, ledger, except);
-        self.cause = chosen.as_ref().err().map(ToString::to_string);
-        if chosen == Err(PortError::Full) {
-            self.reason = Reason::PortRangeFull;
-        }
-        chosen
-    }
-
-    fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
-        self.source.suits_port(port, node_port)
-    }
-
-    fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
-        self.source.tied_node_port(port)
-    }
-
-    fn failure(&self) -> Option<String> {
-        self.source.failure()
-    }
-
-    fn checks_requests(&self) -> bool {
-        self.source.checks_requests()
-    }
-
-    fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
-        self.source.admit_address(address)
-    }
-
-    fn admit_port(&self, port: u16) -> Result<(), PortError> {
-        self.source.admit_port(port)
-    }
+fn problem_of(error: PlanError) -> Problem {
+    let PlanError::Internal { message, cause } = error else {
+        return Problem { reason: Reason::AllocationFailed, message: error.to_string(), cause: None };
+    };
+    let reason = match cause {
+        FailureCause::Address(_, AddressError::Full) => Reason::ServiceCidrFull,
+        FailureCause::Port(PortError::Full) => Reason::PortRangeFull,
+        _ => Reason::AllocationFailed,
+    };
+    let cause = match cause {
+        FailureCause::Address(family, error) => format!("{family}: {error}"),
+        FailureCause::Port(error) => error.to_string(),
+    };
+    Problem { reason, message, cause: Some(cause) }
 }

@@ -113,7 +113,7 @@ impl AllocationController {
         let Writer { attempt, key, .. } = writer;
         let Some((uid, _)) = &plan.service_version else { return };
         let warning = format!("the API server rejected the allocation controller's update: {message}");
-        let event = service_warning(Controller::Allocation, key, uid.clone(), "AllocationRejected", warning);
+        let event = service_warning(key, uid.clone(), "AllocationRejected", warning);
         attempt.warn(event, cause);
 
         let withdrawn = self.withdraw_choice(writer, plan).await;
@@ -153,20 +153,14 @@ impl AllocationController {
             return attempt.keep_warnings();
         }
         if let Some(message) = &plan.unmatched_ties {
-            let event = service_warning(
-                Controller::Allocation,
-                key,
-                uid.clone(),
-                RESERVATION_UNUSED,
-                message.clone(),
-            );
+            let event = service_warning(key, uid.clone(), RESERVATION_UNUSED, message.clone());
             attempt.warn(event, message);
         }
         for problem in &plan.problems {
             let is_audited = problem.reason.audit().is_some_and(|audit| self.audits.contains(&audit));
             if !is_audited {
                 let (reason, message) = (problem.reason.as_str(), problem.message.clone());
-                let event = service_warning(Controller::Allocation, key, uid.clone(), reason, message);
+                let event = service_warning(key, uid.clone(), reason, message);
                 attempt.warn(event, problem.cause.as_ref().unwrap_or(&problem.message));
             }
         }

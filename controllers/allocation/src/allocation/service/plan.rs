@@ -125,7 +125,7 @@ impl Planner<'_> {
     fn choose_missing_values(&mut self, rejected: &[Value], rng: &mut impl Rng) -> Option<CachedService> {
         let (pending, uid) = (self.service.pending()?, &self.service.uid);
         let is_new = self.now.abs_diff(self.service.created) < FINALIZER_WAIT;
-        if is_new && inherited_addresses(self.cache, self.key, uid).any(Record::is_being_deleted) {
+        if is_new && inherited_addresses(self.cache, self.key, uid).any(|record| record.is_being_deleted) {
             self.plan.awaits_release = true;
             return None;
         }
@@ -225,7 +225,7 @@ impl Planner<'_> {
 fn unused_records(cache: &LedgerCache, key: &ServiceKey, desired: &[DesiredRecord]) -> Vec<Record> {
     cache
         .records_of(key)
-        .filter(|record| record.parent_uid.is_some() && !record.is_being_deleted())
+        .filter(|record| record.parent_uid.is_some() && !record.is_being_deleted)
         .filter(|record| !desired.iter().any(|desired| desired.is_for(record)))
         .cloned()
         .collect()

@@ -231,7 +231,7 @@ fn remove_record_cools_down_only_a_node_port_that_a_service_had(
     with_cache(|cache| {
         let pool = json!({"metadata": {"name": "gold"}, "spec": {
             "nodePorts": [{"firstPort": 30011, "lastPort": 30012}], "coolDownSeconds": 600}});
-        cache.live.set_pool(&serde_json::from_value(pool).unwrap());
+        cache.tracker.set_pool(&serde_json::from_value(pool).unwrap());
         cache.set_service(
             &service("web", "a", &if was_patched { complete_spec() } else { pending_spec() }),
             0,
@@ -274,7 +274,7 @@ fn decide_waits_only_briefly_for_the_finalizer_of_the_previous_address() {
     with_cache(|cache| {
         recreate_in_pool(cache, json!({"coolDownSeconds": 300}));
         let mut address = cache.record(RecordKind::Address, "10.96.0.77").unwrap().clone();
-        address.going = true;
+        address.is_being_deleted = true;
         cache.set_record(address, 0);
 
         let waiting = plan(cache, "web");

@@ -12,28 +12,23 @@ use crate::report::trigger::Event;
 use crate::text::Text;
 
 /// The cause of a change: a watch event, and the name of the changed object. The name is `None` if the Service itself changed.
-pub type ChangeCause = (Event, Option<Text>);
+pub(crate) type ChangeCause = (Event, Option<Text>);
 
 /// The changes since the listener was last notified.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
     /// The Services that changed, or whose records changed, each with the event that caused its first change.
-    pub services: BTreeMap<ServiceKey, ChangeCause>,
+    pub(crate) services: BTreeMap<ServiceKey, ChangeCause>,
     /// Whether a ServiceCIDR, a NodePortRange or a ServicePool changed, or the server began to serve another resource kind.
-    pub ranges: bool,
-    /// Whether an address or port was allocated or released. See [`Self::usage_changed`].
-    pub fill: bool,
+    pub(crate) ranges: bool,
+    /// Whether the usage or the status of a range or pool may have changed.
+    pub(crate) usage: bool,
 }
 
 impl Changes {
-    /// Whether the usage or the status of a range or pool may have changed.
-    pub const fn usage_changed(&self) -> bool {
-        self.fill
-    }
-
     /// Whether nothing changed.
-    pub fn is_empty(&self) -> bool {
-        self.services.is_empty() && !self.ranges && !self.fill
+    pub(crate) fn is_empty(&self) -> bool {
+        self.services.is_empty() && !self.ranges && !self.usage
     }
 }
 
@@ -61,7 +56,7 @@ impl ChangeLog {
 
     /// The usage or the status of a range or pool may have changed.
     pub(super) const fn note_usage_change(&mut self) {
-        self.pending.fill = true;
+        self.pending.usage = true;
     }
 }
 
@@ -77,13 +72,13 @@ impl LedgerCache {
     }
 
     pub(super) fn notify_address_holders(&mut self, address: IpAddr, cause: &ChangeCause) {
-        for key in self.live.services_with(address) {
+        for key in self.tracker.services_with(address) {
             self.changes.note_service_change(key, cause);
         }
     }
 
     pub(super) fn notify_port_holders(&mut self, port: u16, cause: &ChangeCause) {
-        for holder in self.live.ledger.ports.holders(port) {
+        for holder in self.tracker.ledger.ports.holders(port) {
             self.changes.note_service_change(&holder.owner, cause);
         }
     }

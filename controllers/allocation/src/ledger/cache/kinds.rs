@@ -17,7 +17,7 @@ pub(super) struct Kinds {
 
 impl LedgerCache {
     /// Whether every kind has been listed once, or is known not to be served.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.kinds.unlisted.is_empty()
     }
 
@@ -57,7 +57,7 @@ impl LedgerCache {
     }
 
     /// Whether the server serves a kind. That is assumed until a list shows otherwise.
-    pub fn serves(&self, kind: &str) -> bool {
+    pub(crate) fn serves(&self, kind: &str) -> bool {
         !self.kinds.not_served.contains(kind)
     }
 

@@ -1,7 +1,7 @@
 //! The ledger's cache: the state that is built from the watch events of all resource kinds. It watches nothing and decides nothing.
 //!
 //! Most fields of [`LedgerCache`] have their own module, which defines the field's type and the methods that maintain it. The module
-//! `responses` updates the cache when the API server answers one of our requests.
+//! `responses` updates the cache when the API server responds to one of our requests.
 
 mod changes;
 mod kinds;
@@ -21,11 +21,12 @@ use service_allocators::{
     AllocationTracker, Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing,
 };
 
-pub use changes::{ChangeCause, Changes};
+use changes::ChangeCause;
+pub use changes::Changes;
 pub(crate) use releases::{
     LONGEST_REQUEST, MAX_LEAK_DURATION, RELEASE_DELAY, Releases, ResourceVersions, SLOW_RELEASE,
 };
-pub use responses::CachedVersion;
+pub(crate) use responses::CachedVersion;
 
 /// The purpose of a ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub(crate) enum Mode {
 #[derive(Debug)]
 pub struct LedgerCache {
     /// The allocated values, and the values that pools currently withhold. This field is derived from the other fields.
-    pub live: AllocationTracker,
+    pub(crate) tracker: AllocationTracker,
     mode: Mode,
     /// Which kinds have been listed, and which the server does not serve.
     kinds: kinds::Kinds,
@@ -69,7 +70,7 @@ impl LedgerCache {
     pub(super) fn new(node_ports: NodePortRange, sharing: PortSharing) -> Self {
         let ports = PortLedger::effective(node_ports, [], sharing);
         Self {
-            live: AllocationTracker::new(ClusterFamilies::single(Family::V4), ports),
+            tracker: AllocationTracker::new(ClusterFamilies::single(Family::V4), ports),
             mode: Mode::Audit,
             kinds: kinds::Kinds::default(),
             services: services::Services::default(),
@@ -86,12 +87,12 @@ impl LedgerCache {
 
     /// The ranges, and which of their addresses and ports are allocated.
     pub(crate) const fn allocations(&self) -> &Allocations {
-        &self.live.ledger
+        &self.tracker.ledger
     }
 
     /// The ranges and reservations of all pools, and their cool-downs (the waits before released values are reused).
     pub(crate) const fn pool_state(&self) -> &Pools {
-        &self.live.pools
+        &self.tracker.pools
     }
 
     /// Whether any pool contains the value.

@@ -20,7 +20,7 @@ pub(super) struct Namespaces {
 
 impl LedgerCache {
     /// The labels of a namespace.
-    pub fn labels(&self, namespace: &str) -> &BTreeMap<String, String> {
+    pub(crate) fn labels(&self, namespace: &str) -> &BTreeMap<String, String> {
         self.namespaces.labels.get(namespace).unwrap_or(&NO_LABELS)
     }
 

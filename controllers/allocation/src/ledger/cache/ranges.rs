@@ -30,13 +30,13 @@ impl Ranges {
 
 impl LedgerCache {
     /// ServiceCIDRs by name.
-    pub fn cidrs(&self) -> &BTreeMap<String, ServiceCIDR> {
+    pub(crate) fn cidrs(&self) -> &BTreeMap<String, ServiceCIDR> {
         &self.ranges.cidrs
     }
 
     pub(crate) fn set_cidr(&mut self, cidr: &ServiceCIDR) {
         let name = cidr.metadata.name.as_deref().unwrap_or_default();
-        if let Err(error) = self.live.set_cidr(cidr) {
+        if let Err(error) = self.tracker.set_cidr(cidr) {
             tracing::warn!(servicecidr = name, %error, "ServiceCIDR is unusable");
         }
         let nets = cidr.spec.as_ref().and_then(|s| s.cidrs.as_deref()).unwrap_or_default();
@@ -44,7 +44,7 @@ impl LedgerCache {
         if name == DEFAULT_CIDR
             && let Some(primary) = nets.first().and_then(family)
         {
-            self.live.ledger.families = if nets.len() > 1 {
+            self.tracker.ledger.families = if nets.len() > 1 {
                 ClusterFamilies::dual(primary)
             } else {
                 ClusterFamilies::single(primary)
@@ -55,13 +55,13 @@ impl LedgerCache {
     }
 
     pub(in crate::ledger) fn remove_cidr(&mut self, name: &str) {
-        self.live.remove_cidr(name);
+        self.tracker.remove_cidr(name);
         self.ranges.cidrs.remove(name);
         self.on_range_spec_change();
     }
 
     /// NodePortRanges by name.
-    pub fn port_ranges(&self) -> &BTreeMap<String, crds::NodePortRange> {
+    pub(crate) fn port_ranges(&self) -> &BTreeMap<String, crds::NodePortRange> {
         &self.ranges.ports
     }
 
@@ -72,7 +72,7 @@ impl LedgerCache {
             old.spec == range.spec && old.metadata.deletion_timestamp == range.metadata.deletion_timestamp
         };
         let is_status_only = self.ranges.ports.get(&name).is_some_and(is_unchanged);
-        if !is_status_only && !self.live.set_port_range(range) {
+        if !is_status_only && !self.tracker.set_port_range(range) {
             tracing::warn!(nodeportrange = name, "NodePortRange has no valid ports");
         }
         if name == DEFAULT_RANGE && range.metadata.deletion_timestamp.is_some() {
@@ -83,7 +83,7 @@ impl LedgerCache {
     }
 
     pub(in crate::ledger) fn remove_port_range(&mut self, name: &str) {
-        self.live.remove_port_range(name);
+        self.tracker.remove_port_range(name);
         self.ranges.ports.remove(name);
         if name == DEFAULT_RANGE {
             self.restore_configured_ports();
@@ -96,18 +96,21 @@ impl LedgerCache {
     fn restore_configured_ports(&mut self) {
         if self.mode != Mode::Allocate {
             let ports = self.ranges.configured_ports;
-            self.live.ledger.ports.set_range(DEFAULT_RANGE, ports, Role::Dynamic, None);
+            self.tracker.ledger.ports.set_range(DEFAULT_RANGE, ports, Role::Dynamic, None);
         }
     }
 
     /// ServicePools by name.
-    pub fn pools(&self) -> &BTreeMap<String, ServicePool> {
+    pub(crate) fn pools(&self) -> &BTreeMap<String, ServicePool> {
         &self.ranges.pools
     }
 
     pub(crate) fn set_pool(&mut self, pool: ServicePool) {
-        for fault in self.live.set_pool(&pool) {
+        for fault in self.tracker.set_pool(&pool) {
             tracing::warn!(servicepool = fault.pool, "{}", fault.text);
+        }
+        if let Some(status) = &pool.status {
+            self.tracker.pools.restore_ports(status.cooling_ports.clone());
         }
         let name = pool.metadata.name.clone().unwrap_or_default();
         let is_status_only = self.ranges.pools.get(&name).is_some_and(|old| have_same_rules(old, &pool));
@@ -119,7 +122,7 @@ impl LedgerCache {
     }
 
     pub(crate) fn remove_pool(&mut self, name: &str) {
-        self.live.remove_pool(name);
+        self.tracker.remove_pool(name);
         self.users.invalidate();
         self.ranges.pools.remove(name);
         self.on_range_spec_change();
@@ -147,7 +150,7 @@ impl LedgerCache {
     /// Limits node ports to the API server's own range unless the server supports more ranges. `PortLedger::effective` applies the same
     /// rule. A server that calls the webhook never supports more than one range.
     fn limit_ports(&mut self) {
-        let ports = &mut self.live.ledger.ports;
+        let ports = &mut self.tracker.ledger.ports;
         let supports_more_ranges = match self.mode {
             Mode::Audit => self.ranges.ports.contains_key(DEFAULT_RANGE),
             Mode::Allocate => true,

@@ -76,7 +76,7 @@ impl LedgerCache {
     }
 
     /// All records.
-    pub fn records(&self) -> impl Iterator<Item = &Record> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
         self.records.table.iter()
     }
 
@@ -86,7 +86,7 @@ impl LedgerCache {
     }
 
     /// Whether a record has been deleted although its Service still has the value.
-    pub fn was_lost(&self, kind: RecordKind, name: &str) -> bool {
+    pub(crate) fn was_lost(&self, kind: RecordKind, name: &str) -> bool {
         self.records.lost.contains(&(kind, name.into()))
     }
 
@@ -116,12 +116,12 @@ impl LedgerCache {
     }
 
     /// Adds or updates an IPAddress, unless the cache has a newer version.
-    pub fn set_address(&mut self, address: &IPAddress, now: Seconds) {
+    pub(crate) fn set_address(&mut self, address: &IPAddress, now: Seconds) {
         self.set_record(Record::of_address(address), now);
     }
 
     /// Adds or updates a NodePort, unless the cache has a newer version.
-    pub fn set_port(&mut self, port: &NodePort, now: Seconds) {
+    pub(crate) fn set_port(&mut self, port: &NodePort, now: Seconds) {
         let record = Record::of_port(port);
         if record.managed && self.mode == Mode::Admit {
             self.remove_record(record.kind, &record.name, now);
@@ -131,7 +131,7 @@ impl LedgerCache {
     }
 
     /// Adds or updates a record, unless the cache has a newer version. The record may be [assumed](Record::is_assumed).
-    pub fn set_record(&mut self, mut record: Record, now: Seconds) {
+    pub(crate) fn set_record(&mut self, mut record: Record, now: Seconds) {
         self.share_parent_key(&mut record);
         if record.kind == RecordKind::Address {
             self.releases.seen.addresses = self.releases.seen.addresses.max(record.version);
@@ -184,7 +184,7 @@ impl LedgerCache {
     }
 
     /// Removes a record, whatever its version.
-    pub fn remove_record(&mut self, kind: RecordKind, name: &str, now: Seconds) {
+    pub(crate) fn remove_record(&mut self, kind: RecordKind, name: &str, now: Seconds) {
         self.records.mark_relisted(kind, name);
         let Some(old) = self.records.table.remove(kind, name) else { return };
         self.untrack_value(&old, now);
@@ -211,7 +211,7 @@ impl LedgerCache {
     /// Marks the value of a record as allocated.
     fn track_value(&mut self, record: &Record, now: Seconds) {
         if record.kind == RecordKind::Address {
-            return self.live.set_address(&record.name, now);
+            return self.tracker.set_address(&record.name, now);
         }
         if record.managed {
             self.records.manual_ports.remove(&record.name);
@@ -219,7 +219,7 @@ impl LedgerCache {
             self.records.manual_ports.insert(record.name.clone());
         }
         if let Some(spec) = &record.port {
-            self.live.set_port(&NodePort::new(&record.name, (**spec).clone()), now);
+            self.tracker.set_port(&NodePort::new(&record.name, (**spec).clone()), now);
         }
     }
 
@@ -228,11 +228,11 @@ impl LedgerCache {
         if record.kind == RecordKind::Port {
             self.records.manual_ports.remove(&record.name);
             if self.records.ports_added_after_sync.remove(&record.name) {
-                return self.live.remove_port_without_cool_down(&record.name);
+                return self.tracker.remove_port_without_cool_down(&record.name);
             }
-            return self.live.remove_port(&record.name, now);
+            return self.tracker.remove_port(&record.name, now);
         }
-        self.live.remove_address(&record.name, || None, now);
+        self.tracker.remove_address(&record.name, || None, now);
         if let Some(address) = record.address().filter(|_| self.mode == Mode::Admit) {
             self.releases.note_deleted_ip_address(Value::Address(address), record.version);
         }

@@ -1,4 +1,4 @@
-//! Updates the cache as soon as the API server answers one of our requests, without waiting for the watches.
+//! Updates the cache as soon as the API server responds to one of our requests, without waiting for the watches.
 //!
 //! A *record* is an IPAddress or NodePort object. It is *assumed*, with version 0, while the request that creates it is in flight.
 //!
@@ -15,12 +15,12 @@ use crate::ledger::record::{Record, RecordKind};
 use crate::text::Uid;
 
 /// The UID and version of a cached object. It is taken before a request, to see afterwards whether the cache has changed.
-pub type CachedVersion = Option<(Uid, u64)>;
+pub(crate) type CachedVersion = Option<(Uid, u64)>;
 
 impl LedgerCache {
     /// Updates a cached Service from a response, and returns true. Returns false if the Service is not cached. In that case, the watch
     /// has already delivered its deletion, or will deliver its creation.
-    pub fn apply_service_response(&mut self, service: &Service, now: Seconds) -> bool {
+    pub(crate) fn apply_service_response(&mut self, service: &Service, now: Seconds) -> bool {
         let is_cached = self.service(&key_of(service)).is_some();
         if is_cached {
             self.set_service(service, now);
@@ -29,13 +29,18 @@ impl LedgerCache {
     }
 
     /// The UID and version of a cached Service.
-    pub fn service_version(&self, key: &ServiceKey) -> CachedVersion {
+    pub(crate) fn service_version(&self, key: &ServiceKey) -> CachedVersion {
         self.service(key).map(|cached| (cached.uid.clone(), cached.version))
     }
 
     /// Removes a Service that a request did not find, and returns true. If the cached Service has changed since `before`, this keeps it
     /// and returns false.
-    pub fn service_not_found(&mut self, key: &ServiceKey, before: &CachedVersion, now: Seconds) -> bool {
+    pub(crate) fn service_not_found(
+        &mut self,
+        key: &ServiceKey,
+        before: &CachedVersion,
+        now: Seconds,
+    ) -> bool {
         let is_unchanged = self.service_version(key) == *before;
         if is_unchanged {
             self.remove_service(key, now);
@@ -44,7 +49,7 @@ impl LedgerCache {
     }
 
     /// Like [`apply_service_response`](Self::apply_service_response), for a record. An assumed record counts as cached.
-    pub fn apply_record_response(&mut self, record: Record, now: Seconds) -> bool {
+    pub(crate) fn apply_record_response(&mut self, record: Record, now: Seconds) -> bool {
         let is_cached = self.record(record.kind, &record.name).is_some();
         if is_cached {
             self.set_record(record, now);
@@ -53,12 +58,12 @@ impl LedgerCache {
     }
 
     /// The UID and version of a cached record.
-    pub fn record_version(&self, kind: RecordKind, name: &str) -> CachedVersion {
+    pub(crate) fn record_version(&self, kind: RecordKind, name: &str) -> CachedVersion {
         self.record(kind, name).map(|cached| (cached.uid.clone(), cached.version))
     }
 
     /// Like [`service_not_found`](Self::service_not_found), for a record. Also used after our own request has deleted the record.
-    pub fn record_not_found(
+    pub(crate) fn record_not_found(
         &mut self,
         kind: RecordKind,
         name: &str,
@@ -233,7 +238,7 @@ mod tests {
             cache.set_service(&service(8), NOW);
             let changes = cache.take_changes();
             assert_eq!(changes.services[&key()], (Event::AddressChanged, Some("10.96.0.5".into())));
-            assert!(!changes.usage_changed(), "nothing was allocated or released");
+            assert!(!changes.usage, "nothing was allocated or released");
         });
     }
 

@@ -50,7 +50,7 @@ impl LedgerCache {
     }
 
     /// All Services.
-    pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &CachedService)> {
+    pub(crate) fn services(&self) -> impl Iterator<Item = (&ServiceKey, &CachedService)> {
         self.services.by_key.iter().map(|(key, cached)| (key, &**cached))
     }
 
@@ -58,7 +58,7 @@ impl LedgerCache {
     /// because it may belong to a request that is never stored.
     pub(crate) fn is_stored(&self, value: Value) -> bool {
         match value {
-            Value::Address(address) => !self.live.services_with(address).is_empty(),
+            Value::Address(address) => !self.tracker.services_with(address).is_empty(),
             Value::Port(port) => !self.allocations().ports.holders(port).is_empty(),
         }
     }
@@ -66,7 +66,7 @@ impl LedgerCache {
     /// Whether a Service other than `key` has the value. For a node port, the parent of its record counts too.
     pub(crate) fn is_held_by_another(&self, value: Value, key: &ServiceKey) -> bool {
         match value {
-            Value::Address(address) => self.live.services_with(address).iter().any(|holder| holder != key),
+            Value::Address(address) => self.tracker.services_with(address).iter().any(|holder| holder != key),
             Value::Port(port) => {
                 self.allocations().ports.holders(port).iter().any(|holder| holder.owner != *key)
             }
@@ -74,7 +74,7 @@ impl LedgerCache {
     }
 
     /// The Services that still need a cluster IP or a node port.
-    pub fn pending_services(&self) -> &BTreeSet<ServiceKey> {
+    pub(crate) fn pending_services(&self) -> &BTreeSet<ServiceKey> {
         &self.services.pending
     }
 
@@ -89,7 +89,7 @@ impl LedgerCache {
     }
 
     /// Adds or updates a Service, unless the cache has the same or a newer version.
-    pub fn set_service(&mut self, service: &Service, now: Seconds) {
+    pub(crate) fn set_service(&mut self, service: &Service, now: Seconds) {
         let key = key_of(service);
         let version = version_of(&service.metadata);
         let uid = Uid::from(service.metadata.uid.as_deref().unwrap_or_default());
@@ -134,7 +134,7 @@ impl LedgerCache {
     }
 
     /// Removes a Service, whatever its version.
-    pub fn remove_service(&mut self, key: &ServiceKey, now: Seconds) {
+    pub(crate) fn remove_service(&mut self, key: &ServiceKey, now: Seconds) {
         self.services.awaiting_relist.remove(key);
         let Some(old) = self.services.by_key.remove(key) else { return };
         self.update_indexes(key, Some(&old), None, now);
@@ -143,10 +143,10 @@ impl LedgerCache {
         self.changes.note_usage_change();
         // Another Service may be waiting for one of the released values.
         for address in old.addresses() {
-            self.notify_address_holders(*address, &(Event::CameFree, None));
+            self.notify_address_holders(*address, &(Event::ValueReleased, None));
         }
         for (port, _) in old.ports() {
-            self.notify_port_holders(*port, &(Event::CameFree, None));
+            self.notify_port_holders(*port, &(Event::ValueReleased, None));
         }
         self.enqueue_pending();
     }
@@ -164,7 +164,7 @@ impl LedgerCache {
             && old.and_then(CachedService::pending).is_some()
             && new.is_some_and(|new| new.pending().is_none());
         if self.services.logs_values && !is_allocated_by_controller {
-            log::changed_values(&self.live.pools, key, old, new);
+            log::changed_values(&self.tracker.pools, key, old, new);
         }
         let is_kept = |value| new.is_some_and(|new| new.has_value(value));
         for value in old.into_iter().flat_map(CachedService::values).filter(|value| !is_kept(*value)) {
@@ -179,14 +179,14 @@ impl LedgerCache {
                 self.releases.note_release_by_service(value, old.version);
             }
         }
-        self.users.update(&self.live.pools, key, old, new);
+        self.users.update(&self.tracker.pools, key, old, new);
 
         let old_ports = old.and_then(CachedService::port_spec);
         let new_ports = new.and_then(CachedService::port_spec);
         let old_addresses = old.map(CachedService::addresses).unwrap_or_default();
         let new_addresses = new.map(CachedService::addresses).unwrap_or_default();
-        self.live.set_service(old_ports, new_ports, now);
-        self.live.move_addresses(key, old_addresses, new_addresses, now);
+        self.tracker.set_service(old_ports, new_ports, now);
+        self.tracker.move_addresses(key, old_addresses, new_addresses, now);
         self.update_unbound(old_addresses.iter().chain(new_addresses).copied());
         if old_addresses != new_addresses || old_ports.is_some() || new_ports.is_some() {
             self.changes.note_usage_change();
@@ -204,7 +204,7 @@ impl LedgerCache {
         let Services { pending, last_enqueued, .. } = &mut self.services;
         let from = last_enqueued.take().map_or(Bound::Unbounded, Bound::Excluded);
         for key in pending.range((from, Bound::Unbounded)).chain(pending.iter()).take(ENQUEUED_PER_RELEASE) {
-            self.changes.note_service_change(key, &(Event::CameFree, None));
+            self.changes.note_service_change(key, &(Event::ValueReleased, None));
             *last_enqueued = Some(key.clone());
         }
     }

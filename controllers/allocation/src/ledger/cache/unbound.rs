@@ -29,7 +29,7 @@ impl LedgerCache {
             let is_allocated = || {
                 self.record(RecordKind::Address, &address.to_string()).is_some_and(|record| record.managed)
             };
-            if self.live.services_with(address).is_empty() && is_allocated() {
+            if self.tracker.services_with(address).is_empty() && is_allocated() {
                 self.unbound.entry(address).or_insert_with(Instant::now);
             } else {
                 self.unbound.remove(&address);

@@ -58,7 +58,7 @@ impl LedgerCache {
             self.users.recounts += 1;
         }
         for (key, cached) in &self.services.by_key {
-            self.users.update(&self.live.pools, key, None, Some(cached));
+            self.users.update(&self.tracker.pools, key, None, Some(cached));
         }
     }
 

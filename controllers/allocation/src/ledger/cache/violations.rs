@@ -18,7 +18,7 @@ pub(super) struct Violations {
 
 impl LedgerCache {
     pub(crate) fn policy(&self, now: Seconds) -> Policy<'_> {
-        Policy { pools: &self.live.pools, ledger: &self.live.ledger, now }
+        Policy { pools: &self.tracker.pools, ledger: &self.tracker.ledger, now }
     }
 
     /// The violations of one Service.
@@ -77,7 +77,7 @@ impl LedgerCache {
 
     /// Checks the Services of a namespace whose labels changed.
     pub(super) fn recheck_namespace(&mut self, namespace: &str) {
-        if self.changes.is_muted() || !self.live.pools.selects_namespaces() {
+        if self.changes.is_muted() || !self.tracker.pools.selects_namespaces() {
             return;
         }
         let now = jiff::Timestamp::now().as_second();

@@ -12,7 +12,7 @@ use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::report::words::few;
 
 use super::service::ASSIGNED;
-use crate::allocation::{WantedCondition, recorded_usage_level, reservations_condition, with_condition};
+use crate::allocation::{DesiredCondition, recorded_usage_level, reservations_condition, with_condition};
 
 /// The status lists at most this many of the namespaces that use the pool.
 const MAX_NAMED_USERS: usize = 5;
@@ -24,8 +24,8 @@ pub(crate) fn conditions<'a>(
     usage: &Usage,
     before: Level,
     services: impl Iterator<Item = &'a Service>,
-) -> [WantedCondition; 4] {
-    let wanted = |kind, is_true, reason: &str, message| WantedCondition {
+) -> [DesiredCondition; 4] {
+    let desired = |kind, is_true, reason: &str, message| DesiredCondition {
         kind,
         is_true,
         reason: reason.to_owned(),
@@ -33,9 +33,9 @@ pub(crate) fn conditions<'a>(
     };
     let ready = match usage.faults.first() {
         Some(first) => {
-            wanted("Ready", false, first.reason, few(usage.faults.iter().map(|fault| fault.message.clone())))
+            desired("Ready", false, first.reason, few(usage.faults.iter().map(|fault| fault.message.clone())))
         }
-        None => wanted("Ready", true, "InUse", "the pool is in use".to_owned()),
+        None => desired("Ready", true, "InUse", "the pool is in use".to_owned()),
     };
     let families = [("IPv4", usage.v4, usage.withheld_v4), ("IPv6", usage.v6, usage.withheld_v6)];
     let levels =
@@ -67,11 +67,11 @@ pub(crate) fn conditions<'a>(
             let named = violations
                 .iter()
                 .map(|(service, condition)| format!("Service {service}: {}", condition.message));
-            wanted("Compliant", false, &first.reason, few(named))
+            desired("Compliant", false, &first.reason, few(named))
         }
-        None => wanted("Compliant", true, "NoViolations", "no Service violates the rules".to_owned()),
+        None => desired("Compliant", true, "NoViolations", "no Service violates the rules".to_owned()),
     };
-    let filling = wanted("Filling", level != Level::Normal, level.reason(), text);
+    let filling = desired("Filling", level != Level::Normal, level.reason(), text);
     [ready, filling, compliant, reservations_condition(usage.missed_reservations.clone())]
 }
 
@@ -79,14 +79,14 @@ pub(crate) fn conditions<'a>(
 pub(crate) fn load_balancer_pool_patch(
     pool: &LoadBalancerPool,
     usage: &Usage,
-    wanted: [WantedCondition; 4],
+    desired: [DesiredCondition; 4],
     now: Timestamp,
 ) -> Option<Value> {
     let before = pool.status.clone().unwrap_or_default();
     let mut status = before.clone();
     status.observed_generation = pool.metadata.generation;
-    for wanted in wanted {
-        status.conditions = with_condition(&status.conditions, wanted, pool.metadata.generation, now);
+    for desired in desired {
+        status.conditions = with_condition(&status.conditions, desired, pool.metadata.generation, now);
     }
     status.v4 = usage.v4;
     status.v6 = usage.v6;

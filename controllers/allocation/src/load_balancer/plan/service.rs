@@ -19,7 +19,7 @@ use service_allocators::pools::Seconds;
 use service_api::service::spec_of;
 
 use super::ownership::Ownership;
-use crate::allocation::{RESERVATION_UNUSED, WantedCondition, with_condition};
+use crate::allocation::{DesiredCondition, RESERVATION_UNUSED, with_condition};
 
 /// The reason of the condition when nothing is wrong.
 pub(crate) const ASSIGNED: &str = "Assigned";
@@ -197,7 +197,8 @@ fn condition_decision(
         .is_some_and(|old| old.reason == reason && old.message == message);
     let event = (!is_unchanged).then(|| (reason, message.clone()));
     let warning = (reason != ASSIGNED).then(|| (reason, message.clone()));
-    let condition = WantedCondition { kind: ASSIGNED_CONDITION, is_true, reason: reason.to_owned(), message };
+    let condition =
+        DesiredCondition { kind: ASSIGNED_CONDITION, is_true, reason: reason.to_owned(), message };
     let updated = with_condition(conditions(service), condition, None, now);
     let patch = (updated != conditions(service)).then(|| json!({"status": {"conditions": updated}}));
     Decision { patch, event, warning, ..Decision::default() }

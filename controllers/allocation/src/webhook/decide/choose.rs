@@ -14,7 +14,7 @@ use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{Plan, PlanError, PlanOptions};
 use service_api::service::{self, cluster_ips, ports, spec_of};
 
-use super::settled::LeastRecentlyUsed;
+use super::least_recently_used::LeastRecentlyUsed;
 use super::{ChosenValue, Decision, Input, Reason, WaitReason};
 use crate::webhook::patch::{self, Operation};
 use crate::webhook::review::Verdict;
@@ -59,7 +59,9 @@ impl Input<'_> {
             &mut LeastRecentlyUsed { source: &mut chooser, cache: self.cache },
         ) {
             Ok(choice) => self.admit(&choice, chooser.shortage()),
-            Err(PlanError::Internal(message)) if may_reject => no_free_value(message, chooser.shortage()),
+            Err(PlanError::Internal { message, .. }) if may_reject => {
+                no_free_value(message, chooser.shortage())
+            }
             // The API server reports an invalid Service with its own message.
             Err(_) => Decision::default(),
         }

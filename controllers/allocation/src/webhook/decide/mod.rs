@@ -5,8 +5,8 @@
 //! | Step | Module | Stages |
 //! | --- | --- | --- |
 //! | Check the values that the Service requests against the rules | `check` | Both |
-//! | Choose the values that it leaves unset, avoiding recently used ones | `choose`, `settled` | Mutating |
-//! | Note whether waiting a moment could give a better result | `doubt` | Mutating |
+//! | Choose the values that it leaves unset, avoiding recently used ones | `choose`, `least_recently_used` | Mutating |
+//! | Note whether waiting a moment could give a better result | `wait_reason` | Mutating |
 //! | Predict whether the API server will reject the request | `outcome` | Mutating |
 //!
 //! The webhook chooses only the kinds of value that a pool or range restricts. The API server checks whether a requested value is free,
@@ -14,9 +14,9 @@
 
 mod check;
 mod choose;
-mod doubt;
+mod least_recently_used;
 mod outcome;
-mod settled;
+mod wait_reason;
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use rand::Rng;
 use service_allocators::pools::{Allocated, Hints, Kind, Seconds, Share, Value, Violation};
 use service_allocators::{Family, RangeUsage};
 
-pub(super) use self::doubt::WaitReason;
+pub(super) use self::wait_reason::WaitReason;
 use super::review::{Change, Stage, Verdict};
 use crate::ledger::LedgerCache;
 

@@ -38,7 +38,7 @@ fn severity_depends_on_how_complete_the_input_is(#[case] other: String, #[case] 
     assert_first(&format!("{objects}\n{release}"), "", expected[1]);
 
     let mut input = input(Subject::All, &objects, "");
-    input.miss_path("Chart.yaml");
+    input.mark_path_unread("Chart.yaml");
     let first = check(&input.finish(0), &Scope::default(), &Settings::default()).findings.remove(0);
     assert_eq!(format!("{} {}", first.severity, first.code), expected[2]);
     assert_eq!(first.message.contains("Chart.yaml"), expected[2].starts_with("Note"), "{first:?}");
@@ -55,7 +55,7 @@ fn first_finding_in_folder(manifests: &[&str], unparsable: &str) -> String {
         let object = Object::new(group, value["kind"].as_str().unwrap(), json.as_bytes());
         input.add(object.at("shop/all.yaml", 1, &|_| 1)).unwrap();
     }
-    input.miss_manifest(unparsable);
+    input.mark_manifest_unparsable(unparsable);
     let first = check(&input.finish(0), &Scope::default(), &Settings::default()).findings.remove(0);
     format!("{} {}: {}", first.severity, first.code, first.message)
 }

@@ -9,7 +9,7 @@ use super::{
     CIDR, DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, input, report,
 };
 use crate::check::Diagnostic;
-use crate::explain::report::others::Holding;
+use crate::explain::report::others::AllocationState;
 use crate::explain::{self, Kind, Settings, Subject, range};
 
 // A string of the form `from => to` is a text replacement, which `edited` applies to the test objects.
@@ -163,7 +163,7 @@ fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case]
     let mut explained = explain::cidr(&snapshot, "kubernetes", &settings).unwrap().message;
     for (kind, name) in [(Kind::NodePortRange, "kubernetes"), (Kind::ServicePool, "gold")] {
         for found in
-            range::of_range(&snapshot, kind, name, &settings).into_iter().flat_map(|range| range.findings)
+            range::range(&snapshot, kind, name, &settings).into_iter().flat_map(|range| range.findings)
         {
             write!(explained, " {}", found.message).unwrap();
         }
@@ -177,15 +177,15 @@ fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case]
 const SET_ASIDE: &str = "parentRef: {group: apps, resource: statefulsets, namespace: a, name: b}";
 
 #[rstest]
-#[case::set_aside(SET_ASIDE, Holding::Held)]
+#[case::set_aside(SET_ASIDE, AllocationState::Held)]
 #[case::other_group(
     "parentRef: {group: serving.knative.dev, resource: services, namespace: a, name: b}",
-    Holding::Held
+    AllocationState::Held
 )]
-#[case::missing_service("parentRef: {resource: services, namespace: a, name: b}", Holding::Orphaned)]
+#[case::missing_service("parentRef: {resource: services, namespace: a, name: b}", AllocationState::Orphaned)]
 fn a_value_that_a_user_has_allocated_is_not_left_to_the_audit(
     #[case] parent: &str,
-    #[case] expected: Holding,
+    #[case] expected: AllocationState,
 ) {
     let port = custom_resource("NodePort", "32100", &format!("{{protocols: [TCP], {parent}}}"));
     let address = stored_object("networking.k8s.io/v1", "IPAddress", "10.96.0.7", &format!("{{{parent}}}"));
@@ -239,7 +239,7 @@ fn a_service_has_only_its_own_events(#[case] uid: &str, #[case] expected: &str) 
     let objects = [&event, STORED_SERVICE, POD].join("\n");
     assert_first(&objects, "", expected);
     let snapshot = input(Subject::All, &objects, "").finish(0);
-    let explained = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
+    let explained = explain::service(&snapshot, "default", "web", &Settings::default()).unwrap();
     assert_eq!(explained.events.is_empty(), expected.is_empty());
 }
 
@@ -266,7 +266,7 @@ fn a_pod_has_only_its_own_events(#[case] uid: &str, #[case] expected: usize) {
     let event = event("BackOff").replace("Service", "Pod").replace("web", &format!("web-5d-x, uid: {uid}"));
     let subject = Subject::Pod { namespace: "default".into(), name: "web-5d-x".into() };
     let snapshot = input(subject, &[&event, POD].join("\n"), "").finish(0);
-    let explained = explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
+    let explained = explain::pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
     assert_eq!(explained.events.len(), expected);
 }
 
@@ -310,8 +310,8 @@ fn a_headless_label_on_a_slice_is_reported(
     assert!(found.message.contains("EndpointSlice web-1") && found.fix.contains(fix), "{found:#?}");
 
     let (snapshot, settings) = (input(Subject::All, &objects, "").finish(0), Settings::default());
-    let service = explain::of_service(&snapshot, "default", "web", &settings).unwrap();
-    let slice = explain::of_slice(&snapshot, "default", "web-1", &settings).unwrap();
+    let service = explain::service(&snapshot, "default", "web", &settings).unwrap();
+    let slice = explain::slice(&snapshot, "default", "web-1", &settings).unwrap();
     for findings in [&service.findings, &slice.findings] {
         assert!(findings.iter().any(|finding| finding.message == found.message), "{findings:#?}");
     }
@@ -347,7 +347,7 @@ fn a_pod_receives_traffic_only_if_proxies_can_use_its_slice(
     #[case] has_finding: bool,
 ) {
     let snapshot = input(Subject::All, &edited(&[STORED_SERVICE, POD, SLICE], edits), "").finish(0);
-    let pod = explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
+    let pod = explain::pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
     assert_eq!(pod.services[0].verdict.message, message);
     assert_eq!(pod.findings.iter().any(|found| found.reason == "SliceLabeledHeadless"), has_finding);
 }

@@ -263,12 +263,12 @@ fn a_service_is_broken_if_no_working_backend_gets_its_traffic(
 ) {
     let objects = super::codes::edited(&[STORED_SERVICE, POD, other], edits);
     let snapshot = input(Subject::All, &objects, "").finish(0);
-    let service = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
+    let service = explain::service(&snapshot, "default", "web", &Settings::default()).unwrap();
     let first = service.findings.iter().find(|found| found.fix.is_some());
     let (label, fragment) = expected.split_once(": ").unwrap_or_default();
     assert_eq!(first.map(|found| format!("{} {}", found.severity, found.reason)).unwrap_or_default(), label);
     assert!(first.is_none_or(|found| found.message.contains(fragment)), "{first:?}");
-    let pod = explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
+    let pod = explain::pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
     assert_eq!(pod.findings.iter().any(|found| found.reason == "NotReady"), edits.contains(&UNREADY));
 }
 
@@ -311,8 +311,8 @@ fn a_role_alone_does_not_make_a_pod_a_candidate(#[values("app: web", "app: repli
 #[case("Deployment", "No pods were found")]
 fn unreadable_workloads_are_not_called_absent(#[case] unreadable: &'static str, #[case] expected: &str) {
     let mut input = input(Subject::All, STORED_SERVICE, "");
-    input.snapshot().know(explain::Kind::Pod);
-    input.miss_related(unreadable, "forbidden".to_owned());
+    input.snapshot().mark_known(explain::Kind::Pod);
+    input.mark_related_missing(unreadable, "forbidden".to_owned());
     let report = check(&input.finish(0), &Scope::default(), &Settings::default());
     assert!(report.findings[0].message.contains(expected), "{report:?}");
 }
@@ -343,7 +343,7 @@ fn unknown_slices_and_redacted_addresses_are_not_faults() {
         .replace("192.0.2.1", "'***HIDDEN***'");
     let snapshot =
         input(Subject::All, &[STORED_SERVICE.replace(SELECTOR, ""), endpoints].join("\n"), "").finish(0);
-    let found = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
+    let found = explain::service(&snapshot, "default", "web", &Settings::default()).unwrap();
     assert_eq!(
         found.endpoints.unwrap().message,
         "managed manually; its EndpointSlices are unknown; 1 redacted address"
@@ -478,7 +478,7 @@ fn a_named_port_on_some_pods_does_not_lead_to_advice_to_change_the_target_port(
     assert!(first.code == code && first.fix.starts_with(fix), "{first:?}");
 
     let snapshot = input(Subject::All, &objects, "").finish(0);
-    let pod = explain::of_pod(&snapshot, "default", "other-0", &Settings::default()).unwrap();
+    let pod = explain::pod(&snapshot, "default", "other-0", &Settings::default()).unwrap();
     assert!(pod.findings[0].fix.unwrap().starts_with("Keep targetPort"), "{:?}", pod.findings);
 }
 
@@ -501,9 +501,9 @@ fn simulate_describes_a_write_that_changes_only_metadata() {
         kubernetes.io/service-name: web, endpointslice.kubernetes.io/managed-by: endpointslicemirroring-controller.k8s.io}}, \
         ports: [{name: '', port: 80, protocol: TCP}], endpoints: [{addresses: [192.0.2.1], conditions: {ready: true}}]}";
     let objects = [STORED_SERVICE.replace(SELECTOR, ""), endpoints, slice.to_owned()].join("\n");
-    let simulator = Simulator::with_input(input(Subject::All, &objects, ""), Vec::new(), 100);
+    let simulator = Simulator::new(input(Subject::All, &objects, ""), Vec::new(), 100);
     assert_eq!(
-        simulator.run(&ServiceFilter::default(), &|| {}).steps[0].writes[0].message,
+        simulator.run(&ServiceFilter::default(), 0, &|| {}).0.steps[0].writes[0].message,
         "metadata changed"
     );
 }

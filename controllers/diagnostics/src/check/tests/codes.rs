@@ -34,8 +34,8 @@ fn manifests(other: &str, edits: &[&str]) -> String {
     edited(&[SERVICE, DEPLOYMENT, other], edits)
 }
 
-fn explain_web(objects: &str) -> explain::explanation::ServiceExplanation {
-    explain::of_service(&input(Subject::All, objects, "").finish(0), "default", "web", &Settings::default())
+fn explain_web(objects: &str) -> explain::report::ServiceExplanation {
+    explain::service(&input(Subject::All, objects, "").finish(0), "default", "web", &Settings::default())
         .unwrap()
 }
 
@@ -245,9 +245,9 @@ fn check_or_explain_reports_the_expected_code(#[case] expected: &str, #[case] ob
     let settings = Settings { now: 3600, ..Settings::default() };
     let snapshot = input(Subject::All, &objects, "").finish(settings.now);
     let explained = [
-        explain::of_service(&snapshot, "default", "web", &settings).map(|found| found.findings),
-        explain::of_pod(&snapshot, "default", "web-5d-x", &settings).map(|found| found.findings),
-        explain::of_slice(&snapshot, "default", "web-1", &settings).map(|found| found.findings),
+        explain::service(&snapshot, "default", "web", &settings).map(|found| found.findings),
+        explain::pod(&snapshot, "default", "web-5d-x", &settings).map(|found| found.findings),
+        explain::slice(&snapshot, "default", "web-1", &settings).map(|found| found.findings),
     ];
     let checked = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &settings).findings;
     let mut labels: Vec<_> =

@@ -215,8 +215,8 @@ fn a_change_is_checked_with_the_services_that_it_affects(
 
 fn simulated_findings(objects: &str, edits: &[&str], service_filter: &ServiceFilter) -> Vec<String> {
     let edits = edits.iter().map(|edit| edit.parse().unwrap()).collect();
-    let simulator = Simulator::with_input(input(Subject::All, objects, ""), edits, 100);
-    let findings = simulator.run_and_check(service_filter, 0, &|| {}).1.findings;
+    let simulator = Simulator::new(input(Subject::All, objects, ""), edits, 100);
+    let findings = simulator.run(service_filter, 0, &|| {}).1.findings;
     findings.iter().map(|found| format!("{} {} {}", found.severity, found.code, found.namespace)).collect()
 }
 

@@ -91,8 +91,7 @@ fn an_annotation_on_another_kind_is_reported(#[case] start: &str, #[case] fix: &
 fn a_warning_event_expires_when_it_is_no_longer_repeated(#[case] now: i64, #[case] is_reported: bool) {
     let mut snapshot = input(Subject::All, &cluster(&["AllEndpointsUnhealthy"], &[]), "").finish(now);
     snapshot.is_from_server = true;
-    let first =
-        explain::of_slice(&snapshot, "default", "db", &Settings::default()).unwrap().findings.remove(0);
+    let first = explain::slice(&snapshot, "default", "db", &Settings::default()).unwrap().findings.remove(0);
     assert_eq!(first.reason == "AllEndpointsUnhealthy", is_reported, "{first:?}");
 }
 

@@ -12,16 +12,19 @@ use crate::input::{Input, Layout, Object};
 /// The path and the content of each file. The content has one object per line.
 type Files<'a> = &'a [(&'a str, String)];
 
-fn read(files: Files<'_>, name: &str, add: &mut dyn FnMut(Object<'_>)) {
-    for line in files.iter().filter(|(file, _)| *file == name).flat_map(|(_, text)| text.lines()) {
-        let value: Value = serde_saphyr::from_str(line).unwrap();
-        let group = value["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(group, _)| group);
-        add(Object::new(group, value["kind"].as_str().unwrap(), value.to_string().as_bytes()).at(
-            name,
-            1,
-            &|_| 1,
-        ));
-    }
+/// Each line, with the path of its file.
+fn lines(files: Files<'_>) -> impl Iterator<Item = (&str, &str)> {
+    files.iter().flat_map(|(name, text)| text.lines().map(move |line| (*name, line)))
+}
+
+fn read(name: &str, line: &str, add: impl FnOnce(Object<'_>)) {
+    let value: Value = serde_saphyr::from_str(line).unwrap();
+    let group = value["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(group, _)| group);
+    add(Object::new(group, value["kind"].as_str().unwrap(), value.to_string().as_bytes()).at(
+        name,
+        1,
+        &|_| 1,
+    ));
 }
 
 /// A file named `k` stands for a rendered kustomization.
@@ -31,8 +34,8 @@ fn is_rendered(file: &str) -> bool {
 
 fn layout(files: Files<'_>) -> Layout {
     let mut layout = Layout::default();
-    for (name, _) in files {
-        read(files, name, &mut |object| layout.add(object, is_rendered(name)));
+    for (name, line) in lines(files) {
+        read(name, line, |object| layout.add(object, is_rendered(name)));
     }
     layout
 }
@@ -41,10 +44,11 @@ pub(super) fn check_files(files: Files<'_>) -> CheckReport {
     let reports = layout(files).sets("default", false).into_iter().map(|set| {
         let mut input = Input::new(Snapshot::new(Subject::All), "default");
         input.assume_namespace();
-        let names = set.files().to_vec();
+        let positions = set.objects().to_vec();
         input.arrange(set);
-        for name in names {
-            read(files, &name, &mut |object| input.add(object).unwrap());
+        for position in positions {
+            let (name, line) = lines(files).nth(position).unwrap();
+            read(name, line, |object| input.add(object).unwrap());
         }
         check(&input.finish(0), &Scope::default(), &Settings::default())
     });

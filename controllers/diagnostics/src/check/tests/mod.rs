@@ -106,7 +106,7 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
     let snapshot =
         input(Subject::Service { namespace: "default".into(), name: "web".into() }, objects, changes)
             .finish(0);
-    let explained = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap().findings;
+    let explained = explain::service(&snapshot, "default", "web", &Settings::default()).unwrap().findings;
     if let Some(first) = first.filter(|first| first.name == "web") {
         assert_eq!(explained[0].reason, first.code);
     }
@@ -117,12 +117,12 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
         .map(|found| &found.message)
         .collect();
     assert_eq!(explained, messages_about_web(&report));
-    let simulator = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100);
+    let simulator = Simulator::new(input(Subject::All, objects, changes), Vec::new(), 100);
     // The simulated controllers bring the Endpoints object up to date.
     let mut remaining = report.clone();
     remaining.findings.retain(|found| found.code != "EndpointsDiffer");
     assert_eq!(
-        messages_about_web(&simulator.run_and_check(&ServiceFilter::default(), 0, &|| {}).1),
+        messages_about_web(&simulator.run(&ServiceFilter::default(), 0, &|| {}).1),
         messages_about_web(&remaining)
     );
 }
@@ -350,7 +350,7 @@ fn input_without_pods_produces_no_findings() {
 #[test]
 fn an_annotation_silences_only_its_codes() {
     for (codes, expected) in [("NoPods, NoEndpoints", (0, 1)), ("NoPods", (1, 0))] {
-        let metadata = format!("name: web, annotations: {{{}: '{codes}'}}", explain::IGNORE_ANNOTATION);
+        let metadata = format!("name: web, annotations: {{{}: '{codes}'}}", explain::code::IGNORE_ANNOTATION);
         let report = report(&SERVICE.replace(SELECTOR, "").replace("name: web", &metadata), "");
         assert_eq!((report.findings.len(), report.silenced), expected);
     }
@@ -391,8 +391,9 @@ fn simulate_starts_each_workload_and_plans_nothing_for_a_rejected_service() {
     .join("\n");
     let unrelated = POD.replace("web", "db");
     for (objects, changes) in [(&*format!("{unrelated}\n{manifests}"), ""), (&unrelated, &manifests)] {
-        let simulation = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100)
-            .run(&ServiceFilter::default(), &|| {});
+        let simulation = Simulator::new(input(Subject::All, objects, changes), Vec::new(), 100)
+            .run(&ServiceFilter::default(), 0, &|| {})
+            .0;
         let slices =
             simulation.steps.last().unwrap().writes.iter().filter(|write| write.kind == "EndpointSlice");
         let slices: Vec<(&str, usize)> = slices.map(|write| (&*write.service, write.lines.len())).collect();

@@ -41,7 +41,7 @@ fn a_failed_node_is_named_as_the_cause(#[case] edits: &[&str], #[case] expected:
 
     let snapshot = input(Subject::All, &objects, "").finish(0);
     let finding =
-        explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap().findings.remove(0);
+        explain::pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap().findings.remove(0);
     assert_eq!(finding.message.matches("its node n1 is not ready").count(), 1, "{finding:?}");
     assert_eq!(finding.fix, Some(Code::NodeNotReady.fix()));
 }
@@ -67,7 +67,7 @@ fn a_published_endpoint_on_a_failed_node_is_reported(#[case] edits: &[&str]) {
     let objects = edited(&[STORED_SERVICE, SLICE, NODE], edits);
     assert_first(&objects, "", "Warning NodeNotReady: (10.1.0.1)");
     let snapshot = input(Subject::All, &objects, "").finish(0);
-    let slice = explain::of_slice(&snapshot, "default", "web-1", &Settings::default()).unwrap();
+    let slice = explain::slice(&snapshot, "default", "web-1", &Settings::default()).unwrap();
     assert_eq!(slice.findings[0].reason, "NodeNotReady");
 }
 
@@ -87,8 +87,8 @@ fn a_service_with_kept_endpoints_is_never_healthy(#[case] edits: &[&str], #[case
     assert_eq!(format!("{} {}", first.severity, first.code), expected);
     assert_eq!(found.iter().any(|found| found.code == "WarningEvent"), first.code != "EndpointsKept");
 
-    let of_pod = explain::of_pod(&snapshot, "default", "web-5d-x", &settings).unwrap().findings;
-    let of_slice = explain::of_slice(&snapshot, "default", "web-1", &settings).unwrap().findings;
+    let of_pod = explain::pod(&snapshot, "default", "web-5d-x", &settings).unwrap().findings;
+    let of_slice = explain::slice(&snapshot, "default", "web-1", &settings).unwrap().findings;
     for findings in [of_pod, of_slice] {
         assert_eq!(findings[0].reason == "EndpointsKept", first.code == "EndpointsKept");
     }
@@ -167,7 +167,7 @@ fn an_evicted_pod_is_described_as_kept_only_in_its_own_family() {
     let objects = edited(&[STORED_SERVICE, POD, NODE], &[MARKED_NOT_READY, EVICTED, dual_stack]);
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
     snapshot.index.options.keep_during_node_disruption = true;
-    let findings = explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap().findings;
+    let findings = explain::pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap().findings;
     for expected in ["is known to be ready in IPv4.", "terminating; receives traffic"] {
         assert!(findings.iter().any(|finding| finding.message.contains(expected)), "{findings:?}");
     }

@@ -9,7 +9,7 @@ use super::{
     report,
 };
 use crate::check::{Scope, check};
-use crate::explain::report::others::Holding;
+use crate::explain::report::others::AllocationState;
 use crate::explain::{self, Settings, Subject};
 
 const METALLB_POOL: &str = "{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: lan}, spec: {addresses: [192.0.2.10-192.0.2.11]}}";
@@ -94,7 +94,7 @@ fn explain_names_a_missing_advertisement_or_the_exclusion_of_every_node(
 ) {
     let snapshot = input(Subject::All, &objects, "").finish(0);
     let first =
-        explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap().findings.remove(0);
+        explain::service(&snapshot, "default", "web", &Settings::default()).unwrap().findings.remove(0);
     assert_eq!(first.reason, "AddressNotAnnounced");
     assert!(first.message.contains(cause), "{first:?}");
     let address = explain::address(&snapshot, "192.0.2.10".parse().unwrap());
@@ -159,7 +159,7 @@ fn changes_are_planned_around_the_addresses_in_use() {
 fn an_incomplete_list_of_pools_produces_no_findings() {
     let mut input =
         input(Subject::All, &manifests(&[METALLB_POOL, &second_load_balancer()], &["-192.0.2.11 => "]), "");
-    input.miss_pools();
+    input.mark_pools_incomplete();
     let report = check(&input.finish(0), &Scope::default(), &Settings::default());
     assert!(report.findings.is_empty(), "{report:?}");
 }
@@ -169,12 +169,12 @@ fn an_address_is_explained_with_its_pool_and_node() {
     let objects =
         cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]).replace("[192.0.2.10-", "[192.0.2.1-");
     let snapshot = input(Subject::All, &format!("{objects}\n{NODE}"), "").finish(0);
-    let web = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
+    let web = explain::service(&snapshot, "default", "web", &Settings::default()).unwrap();
     assert_eq!(web.addresses[1].origin.message, "from IPAddressPool lan; about Announced");
     for (address, availability, fragment) in [
-        ("192.0.2.10", Holding::Held, "Service default/web; from IPAddressPool lan; about Announced"),
-        ("192.0.2.11", Holding::Free, "in IPAddressPool lan"),
-        ("192.0.2.1", Holding::Unavailable, "belongs to Node n1"),
+        ("192.0.2.10", AllocationState::Held, "Service default/web; from IPAddressPool lan; about Announced"),
+        ("192.0.2.11", AllocationState::Free, "in IPAddressPool lan"),
+        ("192.0.2.1", AllocationState::Unavailable, "belongs to Node n1"),
     ] {
         let found = explain::address(&snapshot, address.parse().unwrap());
         assert!(found.holding == availability && found.message.contains(fragment), "{found:?}");
@@ -241,18 +241,18 @@ const RESERVATIONS_AND_COOL_DOWNS: &str = "exclusive: true, coolDownSeconds: 600
     {value: 10.96.16.7, service: shop/gone, since: 900}, {value: 10.96.16.8, since: 1}, {value: '31007', since: 900}]";
 
 #[rstest]
-#[case("10.96.16.5", Holding::Unavailable, "reserved for Service shop/till")]
-#[case("31005", Holding::Unavailable, "reserved for Service shop/till")]
-#[case("10.96.16.7", Holding::Unavailable, "another 500 s")]
-#[case("31007", Holding::Unavailable, "shorten the coolDownSeconds of ServicePool")]
-#[case("10.96.16.6", Holding::Free, "is exclusive")]
-#[case("10.96.16.8", Holding::Free, "is exclusive")]
-#[case("10.96.17.1", Holding::Free, "Request it")]
-#[case("10.96.0.0", Holding::Unavailable, "Choose another")]
-#[case("192.0.2.1", Holding::Unavailable, "an address of Node n1")]
+#[case("10.96.16.5", AllocationState::Unavailable, "reserved for Service shop/till")]
+#[case("31005", AllocationState::Unavailable, "reserved for Service shop/till")]
+#[case("10.96.16.7", AllocationState::Unavailable, "another 500 s")]
+#[case("31007", AllocationState::Unavailable, "shorten the coolDownSeconds of ServicePool")]
+#[case("10.96.16.6", AllocationState::Free, "is exclusive")]
+#[case("10.96.16.8", AllocationState::Free, "is exclusive")]
+#[case("10.96.17.1", AllocationState::Free, "Request it")]
+#[case("10.96.0.0", AllocationState::Unavailable, "Choose another")]
+#[case("192.0.2.1", AllocationState::Unavailable, "an address of Node n1")]
 fn an_unused_ip_or_port_is_not_always_free(
     #[case] value: &str,
-    #[case] availability: Holding,
+    #[case] availability: AllocationState,
     #[case] fragment: &str,
 ) {
     let objects = [STORED_SERVICE, CIDR, NODE, &service_pool(RESERVATIONS_AND_COOL_DOWNS)].join("\n");
@@ -293,7 +293,7 @@ fn the_origin_of_an_address_in_a_pool_includes_its_band_and_reservation(
 ) {
     let pool = project_resource("ServicePool", &format!("{{addresses: [{addresses}], {fields}}}"));
     let snapshot = input(Subject::All, &[STORED_SERVICE, CIDR, &pool].join("\n"), "").finish(0);
-    let service = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
+    let service = explain::service(&snapshot, "default", "web", &Settings::default()).unwrap();
     let origin = &service.addresses[0].origin;
     assert_eq!((origin.band, origin.message.as_str()), (Some(band), message));
     assert_eq!(*origin, explain::address(&snapshot, "10.96.0.9".parse().unwrap()).origin);
@@ -308,7 +308,7 @@ fn a_pool_report_counts_manifests_reservations_and_cool_downs() {
     let mut pools = explain::pools::PoolObjects::default();
     pools.add("LoadBalancerPool", pool.to_string().as_bytes()).unwrap();
     let report =
-        pools.report(&[], &[serde_saphyr::from_str(&second_load_balancer()).unwrap()], 1000).remove(0);
+        pools.report(&[], &[serde_saphyr::from_str(&second_load_balancer()).unwrap()], &[], 1000).remove(0);
     assert_eq!((report.v4.unwrap().used, report.reserved, report.cooling_down), (1, 1, 1));
 }
 
@@ -322,7 +322,7 @@ fn the_announced_condition_is_not_trusted_if_no_announcer_runs(
     let node = NODE.replace("status: {", &format!("status: {{nodeInfo: {{osImage: {image}}}, "));
     let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]), node].join("\n");
     let mut input = input(Subject::All, &objects, "");
-    input.miss_announcers();
+    input.mark_announcers_absent();
     let report = check(&input.finish(0), &Scope::default(), &Settings::default());
     assert_eq!(report.findings.first().map(|found| found.code), code);
 }
@@ -348,7 +348,7 @@ fn advice_depends_on_the_nodes_of_the_cluster(
     let objects = [cluster("192.0.2.10", &[ASSIGNED]), node.unwrap_or_default()].join("\n");
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
     snapshot.is_from_server = true;
-    snapshot.know(explain::Kind::Node);
+    snapshot.mark_known(explain::Kind::Node);
     let findings = check(&snapshot, &Scope::default(), &Settings::default()).findings;
     assert!(findings.iter().any(|finding| finding.message.contains(cause)), "{findings:?}");
     assert_eq!(snapshot.may_run_pods(), can_probe);

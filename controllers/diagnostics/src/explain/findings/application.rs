@@ -6,16 +6,15 @@ use crate::cache::{Pod, ServicePort};
 use crate::explain::profile::{Configuration, Container, Profile};
 use crate::explain::related::ObjectId;
 use crate::explain::snapshot::Snapshot;
-use crate::target_ports;
 use crate::text::{Labels, Text};
 
 #[derive(Clone, Copy)]
 pub(super) struct Application<'s> {
     snapshot: &'s Snapshot,
-    pub namespace: &'s Text,
-    pub pod: &'s Pod,
-    pub labels: &'s Labels,
-    pub profile: &'s Profile,
+    pub(crate) namespace: &'s Text,
+    pub(crate) pod: &'s Pod,
+    pub(crate) labels: &'s Labels,
+    pub(crate) profile: &'s Profile,
 }
 
 impl<'s> Application<'s> {
@@ -80,7 +79,7 @@ impl<'s> Application<'s> {
 
     /// The port of the pod to which a Service port forwards traffic.
     pub(super) fn target(&self, port: &ServicePort) -> Option<u16> {
-        u16::try_from(target_ports::number(port, &self.pod.named_ports)?).ok()
+        u16::try_from(port.target_number(&self.pod.named_ports)?).ok()
     }
 
     pub(super) fn configuration(&self, container: &'s Container) -> Configuration<'s> {

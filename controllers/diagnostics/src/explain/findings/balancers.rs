@@ -21,7 +21,7 @@ use crate::explain::finding::Finding;
 use crate::explain::nodes::Node;
 use crate::explain::pools::{ANNOUNCER_LABEL, has_variable};
 use crate::explain::related::{Key, ObjectId};
-use crate::explain::report::{AddressFacts, Origin};
+use crate::explain::report::{AddressSummary, Origin};
 use crate::explain::snapshot::Snapshot;
 use crate::words::listed;
 
@@ -99,12 +99,12 @@ impl<'a> Balancers<'a> {
     }
 
     /// Sets the origin of a Service's load balancer addresses in `described`, and adds the planned addresses.
-    pub(crate) fn describe(&self, key: &Key, service: &Service, described: &mut Vec<AddressFacts>) {
+    pub(crate) fn describe(&self, key: &Key, service: &Service, described: &mut Vec<AddressSummary>) {
         for address in self.addresses(key, service) {
             let Some(message) = self.origin(service, address) else { continue };
             described.retain(|entry| entry.role != "LoadBalancer" || entry.address.parse() != Ok(address));
             let origin = Origin { message, ..Origin::default() };
-            described.push(AddressFacts { address: address.to_string(), role: "LoadBalancer", origin });
+            described.push(AddressSummary { address: address.to_string(), role: "LoadBalancer", origin });
         }
     }
 

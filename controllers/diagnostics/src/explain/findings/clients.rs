@@ -17,7 +17,7 @@ const MAX_FINDINGS: usize = 3;
 
 /// An application, with one of its settings that points at a Service.
 pub(super) struct Client<'s> {
-    pub app: Application<'s>,
+    pub(crate) app: Application<'s>,
     setting: &'s Setting,
     host: &'s str,
     port: Option<u16>,

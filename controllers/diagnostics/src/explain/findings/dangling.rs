@@ -19,10 +19,10 @@ use crate::words::listed;
 
 /// A finding on an object that is not a Service.
 pub(crate) struct Dangling<'s> {
-    pub object: ObjectId,
-    pub finding: Finding,
+    pub(crate) object: ObjectId,
+    pub(crate) finding: Finding,
     /// The Service that the object is probably meant for.
-    pub service: Option<&'s Key>,
+    pub(crate) service: Option<&'s Key>,
 }
 
 /// An index of items by namespace and label, so that a selector need not be tested against every item. The key is

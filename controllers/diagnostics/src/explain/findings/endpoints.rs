@@ -16,7 +16,7 @@ use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
-use crate::explain::report::{Severity, SliceFacts, SliceState};
+use crate::explain::report::{Severity, SliceState, SliceSummary};
 use crate::keys;
 use crate::subsets::Subset;
 use crate::words::{counted, listed};
@@ -157,7 +157,7 @@ fn same_name_workload_hint(case: &Case<'_, '_>) -> Option<String> {
 /// The subsets of the Service's Endpoints object. Empty if the controller generates that object from the Service's pods.
 fn manual_subsets<'a>(case: &'a Case<'_, '_>) -> &'a [Subset] {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
-    let manual = object.filter(|object| !(case.service.selects_pods() && object.is_made_here()));
+    let manual = object.filter(|object| !(case.service.selects_pods() && object.is_managed()));
     manual.and_then(|object| object.subsets.as_deref()).map_or(&[], Vec::as_slice)
 }
 
@@ -246,7 +246,7 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
 }
 
 /// Whether a slice has an endpoint that is ready, and not only because of `publishNotReadyAddresses`.
-fn is_serving(case: &Case<'_, '_>, slice: &SliceFacts) -> bool {
+fn is_serving(case: &Case<'_, '_>, slice: &SliceSummary) -> bool {
     let in_namespace = case.snapshot.index.namespace(&case.key.0).into_iter();
     let mut of_pods = in_namespace.flat_map(|objects| objects.slices_of(SliceManager::Slices, &case.key.1));
     of_pods.find(|cached| *cached.name == slice.name).map_or(slice.ready > 0, |cached| {
@@ -256,7 +256,7 @@ fn is_serving(case: &Case<'_, '_>, slice: &SliceFacts) -> bool {
 
 /// Checks that each IP family has a serving endpoint, and a ready endpoint for each port. `slices` are those with a ready endpoint.
 /// Proxies use such an endpoint even if it is not serving, so its ports count.
-fn check_families(case: &Case<'_, '_>, slices: &[&SliceFacts], findings: &mut Vec<Finding>) {
+fn check_families(case: &Case<'_, '_>, slices: &[&SliceSummary], findings: &mut Vec<Finding>) {
     // The IP families of a manifest depend on the cluster, and other managers may publish names instead of addresses.
     let accepts_any = case.is_new() || slices.iter().any(|slice| slice.family == "FQDN");
     let (families, mut unserved) = (case.service.slice_families(), Vec::new());

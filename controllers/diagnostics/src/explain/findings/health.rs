@@ -5,14 +5,14 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_controllers_health::annotation::{HEALTH_CHECK, HealthCheck};
-use service_controllers_health::{Refusal, refusal};
+use service_controllers_health::{Rejection, rejection};
 use service_controllers_runtime::report::events::REPEAT_WARNINGS;
 
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::related::{Key, ObjectId};
-use crate::explain::report::EventFacts;
+use crate::explain::report::EventSummary;
 use crate::explain::snapshot::Snapshot;
 use crate::keys;
 use crate::words::listed;
@@ -105,14 +105,14 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     let endpoints = || slice.endpoints.iter().flatten();
     let cidrs = snapshot.health.cidrs.as_deref();
     let never_probed = addresses(slice).filter_map(|address| {
-        let refusal_reason = refusal(address, cidrs.unwrap_or_default())?;
-        (cidrs.is_some() || refusal_reason != Refusal::NotAllowed)
+        let refusal_reason = rejection(address, cidrs.unwrap_or_default())?;
+        (cidrs.is_some() || refusal_reason != Rejection::NotAllowed)
             .then(|| format!("{address} {refusal_reason}"))
     });
     let never_probed = listed(never_probed);
     let current_warning = |reasons: &[&str]| current_warning(snapshot, key, slice, reasons);
     let quote_event =
-        |event: &EventFacts| format!("EndpointSlice {name}, as of {}: {}.", event.time, event.message);
+        |event: &EventSummary| format!("EndpointSlice {name}, as of {}: {}.", event.time, event.message);
     let warning_from_event = |reason: &str| {
         current_warning(&[reason, "HealthCheckResumed"])
             .map(|event| Code::EndpointNotProbed.warning(quote_event(event)))
@@ -151,7 +151,7 @@ fn current_warning<'a>(
     key: &Key,
     slice: &EndpointSlice,
     reasons: &[&str],
-) -> Option<&'a EventFacts> {
+) -> Option<&'a EventSummary> {
     // A manifest has no UID, and the Events of the slice that it replaces describe an earlier state.
     let uid = slice.metadata.uid.as_deref()?;
     let events = snapshot.health.events.get(key)?.iter();

@@ -10,7 +10,6 @@ use crate::explain::details::{describe_port, format_port};
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::report::{PodState, Severity};
-use crate::target_ports;
 use crate::words::{counted, listed};
 
 /// The sidecars of common service meshes have these words in their port names, and use the port numbers in `SIDECAR_PORTS`.
@@ -25,7 +24,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         findings.extend(finding.map(|finding| Finding { severity: finding.severity.max(worst), ..finding }));
         findings.extend(check_duplicate_port_name(case, port));
         findings.extend(check_crossed_ports(case, port, spec.port));
-        let mut targets = case.backends.iter().filter_map(|group| target_ports::number(port, group.ports));
+        let mut targets = case.backends.iter().filter_map(|group| port.target_number(group.ports));
         if case.explanation.service.headless
             && let Some(target) = targets.find(|target| *target != spec.port)
         {
@@ -140,7 +139,7 @@ fn is_selected_by_mistake(
         Application::of(case.snapshot, &case.service.namespace, &group.example.name).map(|app| app.workload())
     };
     let is_variant_of = |other: &&Backends<'_>| {
-        let number = target_ports::number(port, other.ports);
+        let number = port.target_number(other.ports);
         workload(other) == workload(group)
             || group.ports.iter().any(|declared| Some(declared.number) == number)
     };

@@ -14,7 +14,6 @@ use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
 use crate::explain::related::{ObjectId, Template, selects};
 use crate::explain::snapshot::Snapshot;
-use crate::target_ports;
 use crate::text::{Labels, Text};
 use crate::words::listed;
 
@@ -332,8 +331,7 @@ fn is_rejected_for_labels(case: &Case<'_, '_>, selector: &Labels, other: &Candid
 
 /// Whether a template declares a target port of the Service.
 fn declares_target_port(case: &Case<'_, '_>, template: &Template) -> bool {
-    let mut targets =
-        case.service.ports.iter().filter_map(|port| target_ports::number(port, &template.ports));
+    let mut targets = case.service.ports.iter().filter_map(|port| port.target_number(&template.ports));
     targets.any(|target| template.ports.iter().any(|port| port.number == target))
 }
 

@@ -21,32 +21,32 @@ pub(crate) type ConfigMaps = HashMap<(String, String), BTreeMap<String, Settings
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
     /// The regular containers, followed by the sidecars.
-    pub containers: Vec<Container>,
-    pub init_containers: Vec<Container>,
+    pub(crate) containers: Vec<Container>,
+    pub(crate) init_containers: Vec<Container>,
     /// The setting that makes the pod use its node's resolver.
-    pub node_dns: Option<&'static str>,
+    pub(crate) node_dns: Option<&'static str>,
     /// Whether the pod has its own host aliases or search domains.
-    pub custom_dns: bool,
-    pub host_network: bool,
+    pub(crate) custom_dns: bool,
+    pub(crate) host_network: bool,
     /// The hosts that the init containers wait for.
-    pub waits: Vec<waits::Wait>,
+    pub(crate) waits: Vec<waits::Wait>,
     /// `Some(true)` if a manifest enables sidecar injection, and `Some(false)` if it disables injection.
-    pub injection: Option<bool>,
+    pub(crate) injection: Option<bool>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Container {
-    pub name: String,
+    pub(crate) name: String,
     /// The image name, without its tag or digest.
-    pub image: String,
-    pub ports: Vec<u16>,
-    pub probes: Vec<Probe>,
-    pub identical_probes: bool,
-    pub program: Program,
-    pub settings: Settings,
+    pub(crate) image: String,
+    pub(crate) ports: Vec<u16>,
+    pub(crate) probes: Vec<Probe>,
+    pub(crate) identical_probes: bool,
+    pub(crate) program: Program,
+    pub(crate) settings: Settings,
     /// The ConfigMaps that the container reads. Each entry has the ConfigMap's name and a key. The key is `None` if the container reads all
     /// keys.
-    pub config_maps: Vec<(String, Option<String>)>,
+    pub(crate) config_maps: Vec<(String, Option<String>)>,
 }
 
 /// What a container runs.
@@ -63,17 +63,17 @@ pub(crate) enum Program {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Probe {
-    pub field: &'static str,
-    pub port: Option<u16>,
+    pub(crate) field: &'static str,
+    pub(crate) port: Option<u16>,
     /// A port name that the container does not declare.
-    pub missing_name: Option<String>,
+    pub(crate) missing_name: Option<String>,
 }
 
 /// A container's own settings, together with the settings in the ConfigMaps that it reads.
 pub(crate) struct Configuration<'a> {
     parts: Vec<&'a Settings>,
     /// Whether the input contains the container's whole configuration.
-    pub complete: bool,
+    pub(crate) complete: bool,
 }
 
 pub(crate) fn items(list: &Value) -> &[Value] {

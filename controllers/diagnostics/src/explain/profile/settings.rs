@@ -43,22 +43,22 @@ pub(crate) enum Meaning {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Setting {
     /// The setting's name in lower case and without punctuation, prefixed with the name of its section.
-    pub key: String,
+    pub(crate) key: String,
     /// The text that identifies the setting in a message.
-    pub name: String,
-    pub meaning: Meaning,
-    pub port: Option<u16>,
+    pub(crate) name: String,
+    pub(crate) meaning: Meaning,
+    pub(crate) port: Option<u16>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
-    pub found: Vec<Setting>,
+    pub(crate) found: Vec<Setting>,
     /// Every number in the text that could be a port, whether or not it belongs to a recognized setting.
-    pub numbers: BTreeSet<u16>,
+    pub(crate) numbers: BTreeSet<u16>,
     /// The normalized names of variables to which a port is appended, as in `$upstream:3100` or `$(API):80`.
-    pub prefixes: BTreeSet<String>,
+    pub(crate) prefixes: BTreeSet<String>,
     /// Whether some settings may be missing, because a text was too long to be read or its source is not in the input.
-    pub incomplete: bool,
+    pub(crate) incomplete: bool,
 }
 
 /// Returns `name` in lower case and without punctuation.

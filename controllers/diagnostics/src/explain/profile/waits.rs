@@ -10,9 +10,9 @@ const EARLY_EXIT_PATTERNS: [&str; 4] = ["if ", "|| true", "break", "exit 0"];
 
 #[derive(Debug)]
 pub(crate) struct Wait {
-    pub host: String,
+    pub(crate) host: String,
     /// Whether the wait ends as soon as the host has a DNS record, even if no server responds.
-    pub resolves_only: bool,
+    pub(crate) resolves_only: bool,
 }
 
 pub(super) fn read(command: &str) -> Vec<Wait> {

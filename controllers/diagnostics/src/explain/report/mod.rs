@@ -1,4 +1,4 @@
-//! The parts of an explanation as they are printed in JSON and YAML. `docs/explain.md` describes this schema.
+//! Explanations as they are printed in JSON and YAML. `docs/explain.md` describes this schema.
 //!
 //! This module defines only the structure and the field names. The meaning of a field does not change within an [`API_VERSION`], but fields
 //! may be added.
@@ -12,15 +12,55 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 pub use self::severity::Severity;
+use super::finding::Finding;
 use super::reason::Reason;
-pub use crate::compat::{Finding, ServiceExplanation};
 
 /// The version of the schema.
 pub const API_VERSION: &str = "explain.service-control-plane.io/v1";
 
+/// The explanation of a Service: its findings, addresses, pods and endpoints.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceExplanation {
+    /// The version of the schema: `explain.service-control-plane.io/v1`.
+    pub api_version: &'static str,
+    /// `ServiceExplanation`.
+    pub kind: &'static str,
+    /// The Service's settings.
+    pub service: ServiceSummary,
+    /// Its findings, the most severe first.
+    pub findings: Vec<Finding>,
+    /// Its addresses, and where each comes from.
+    pub addresses: Vec<AddressSummary>,
+    /// Its ports, and where the node ports come from.
+    pub ports: Vec<PortSummary>,
+    /// The number of selected pods in each state.
+    pub counts: PodCounts,
+    /// Every pod that its selector matches, sorted by name.
+    pub pods: Vec<PodVerdict>,
+    /// Pods that it nearly selects.
+    pub near_misses: Vec<NearMiss>,
+    /// Its current EndpointSlices, and the changes that the controllers would make.
+    pub slices: Vec<SliceSummary>,
+    /// Whether its endpoints have topology hints, for each IP family.
+    pub hints: Vec<HintSummary>,
+    /// Its `Endpoints` object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoints: Option<EndpointsSummary>,
+    /// Its `Local` traffic policies, under which nodes without a local endpoint drop traffic.
+    pub traffic_policies: Vec<PolicySummary>,
+    /// Who changed the Service and its endpoints according to their managed fields, the latest change first.
+    pub changes: Vec<Change>,
+    /// Its Events, the latest first.
+    pub events: Vec<EventSummary>,
+    /// The gaps in the input, and their consequences.
+    pub unknown: Vec<Unknown>,
+}
+
 /// A list that is shortened to its first items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
-pub struct Many<T> {
+#[schemars(rename = "Many")]
+pub struct TruncatedList<T> {
     /// The total number of items.
     pub count: usize,
     /// The first items, sorted by name.
@@ -30,7 +70,8 @@ pub struct Many<T> {
 /// The settings of a Service that affect its endpoints.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct ServiceFacts {
+#[schemars(rename = "ServiceFacts")]
+pub struct ServiceSummary {
     /// Its namespace.
     pub namespace: String,
     /// Its name.
@@ -179,25 +220,26 @@ pub struct NearMiss {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<LabelDifference>,
     /// The pods.
-    pub pods: Many<String>,
+    pub pods: TruncatedList<String>,
 }
 
 /// A label that does not match the selector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct LabelDifference {
     /// Its key.
-    pub key: String,
+    pub(crate) key: String,
     /// The value in the selector.
-    pub wanted: String,
+    pub(crate) wanted: String,
     /// The value on the pods. It is absent if they lack the label.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub found: Option<String>,
+    pub(crate) found: Option<String>,
 }
 
 /// An EndpointSlice, and the change that the controllers would make.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct SliceFacts {
+#[schemars(rename = "SliceFacts")]
+pub struct SliceSummary {
     /// Its name, or the prefix of its name followed by `*` if it does not exist yet.
     pub name: String,
     /// `IPv4`, `IPv6` or `FQDN`.
@@ -242,7 +284,8 @@ pub enum SliceState {
 /// Whether the endpoints of an IP family have topology hints.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct HintFacts {
+#[schemars(rename = "HintFacts")]
+pub struct HintSummary {
     /// `IPv4` or `IPv6`.
     pub family: String,
     /// Whether proxies can use the hints.
@@ -252,13 +295,14 @@ pub struct HintFacts {
     /// The reason as text, with the numbers that it is based on.
     pub message: String,
     /// The numbers for each zone.
-    pub zones: Vec<ZoneFacts>,
+    pub zones: Vec<ZoneSummary>,
 }
 
 /// The numbers from which the hints for a zone are computed.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct ZoneFacts {
+#[schemars(rename = "ZoneFacts")]
+pub struct ZoneSummary {
     /// Its name; empty for endpoints in no zone.
     pub zone: String,
     /// Its share of the cluster's CPU, from 0 to 1. It is present only for `TopologyMode`.
@@ -276,7 +320,8 @@ pub struct ZoneFacts {
 /// The `Endpoints` object of a Service, compared with its pods and slices.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct EndpointsFacts {
+#[schemars(rename = "EndpointsFacts")]
+pub struct EndpointsSummary {
     /// Whether the object exists.
     pub exists: bool,
     /// Its state: `Right` (up to date), `ToUpdate`, `ToCreate`, `ToDelete`, `Mirrored`, `NotMirrored`, `None` or `Unknown`.
@@ -290,21 +335,22 @@ pub struct EndpointsFacts {
     /// Whether addresses are omitted because the object has reached its limit.
     pub over_capacity: bool,
     /// The addresses that only the slices list.
-    pub only_in_slices: Many<String>,
+    pub only_in_slices: TruncatedList<String>,
     /// The addresses that only the `Endpoints` object lists.
-    pub only_in_endpoints: Many<String>,
+    pub only_in_endpoints: TruncatedList<String>,
 }
 
 /// A `Local` traffic policy, under which a node without a local endpoint drops traffic.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct PolicyFacts {
+#[schemars(rename = "PolicyFacts")]
+pub struct PolicySummary {
     /// `internalTrafficPolicy` or `externalTrafficPolicy`.
     pub policy: &'static str,
     /// The number of nodes that have a usable endpoint.
     pub nodes_with_endpoints: usize,
     /// The nodes without a usable endpoint, whose proxies drop the traffic.
-    pub nodes_that_drop: Many<String>,
+    pub nodes_that_drop: TruncatedList<String>,
     /// The effect of the policy as text.
     pub message: String,
 }
@@ -327,7 +373,7 @@ pub struct Origin {
     pub pool: Option<String>,
     /// The IPAddress or NodePort object that records its allocation.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ledger: Option<LedgerFacts>,
+    pub ledger: Option<LedgerSummary>,
     /// The origin as text.
     pub message: String,
 }
@@ -335,7 +381,8 @@ pub struct Origin {
 /// The object that records the allocation of an IP address or node port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct LedgerFacts {
+#[schemars(rename = "LedgerFacts")]
+pub struct LedgerSummary {
     /// `IPAddress` or `NodePort`.
     pub kind: &'static str,
     /// Its name.
@@ -351,7 +398,8 @@ pub struct LedgerFacts {
 
 /// An address of a Service.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct AddressFacts {
+#[schemars(rename = "AddressFacts")]
+pub struct AddressSummary {
     /// The address.
     pub address: String,
     /// `ClusterIP`, `ExternalIP` or `LoadBalancer`.
@@ -363,7 +411,8 @@ pub struct AddressFacts {
 /// A port of a Service.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct PortFacts {
+#[schemars(rename = "PortFacts")]
+pub struct PortSummary {
     /// Its name; empty if it has none.
     pub name: String,
     /// The Service port. For `healthCheckNodePort`, it is the node port.
@@ -396,7 +445,8 @@ pub struct Change {
 
 /// An Event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub struct EventFacts {
+#[schemars(rename = "EventFacts")]
+pub struct EventSummary {
     /// When it last occurred.
     pub time: String,
     /// `Normal` or `Warning`.

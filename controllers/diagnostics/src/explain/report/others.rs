@@ -8,14 +8,66 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{
-    Change, EndpointConditions, EndpointHints, EventFacts, LabelDifference, Many, Origin, PodVerdict, Unknown,
+    Change, EndpointConditions, EndpointHints, EventSummary, LabelDifference, Origin, PodVerdict,
+    SliceSummary, TruncatedList, Unknown,
 };
-pub use crate::compat::{PodExplanation, SliceExplanation};
+use crate::explain::finding::Finding;
+
+/// The explanation of a pod: whether it is an endpoint of each Service that selects it, and why.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PodExplanation {
+    /// The version of the schema: `explain.service-control-plane.io/v1`.
+    pub api_version: &'static str,
+    /// `PodExplanation`.
+    pub kind: &'static str,
+    /// The pod.
+    pub pod: PodSummary,
+    /// Its findings.
+    pub findings: Vec<Finding>,
+    /// Every Service that selects it, with the pod's state in that Service.
+    pub services: Vec<PodInService>,
+    /// Services that nearly select it.
+    pub near_services: Vec<NearService>,
+    /// Who changed it and when, the latest change first.
+    pub changes: Vec<Change>,
+    /// Its Events, the latest first.
+    pub events: Vec<EventSummary>,
+    /// The gaps in the input, and their consequences.
+    pub unknown: Vec<Unknown>,
+}
+
+/// The explanation of an EndpointSlice: its endpoints, and the reasons for their conditions.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SliceExplanation {
+    /// The version of the schema: `explain.service-control-plane.io/v1`.
+    pub api_version: &'static str,
+    /// `EndpointSliceExplanation`.
+    pub kind: &'static str,
+    /// Its namespace.
+    pub namespace: String,
+    /// The slice, and the change that the controllers would make.
+    pub slice: SliceSummary,
+    /// The Service that its label names.
+    pub service: String,
+    /// Its findings.
+    pub findings: Vec<Finding>,
+    /// Its endpoints. The list is empty for a slice that a user or another controller manages.
+    pub endpoints: Vec<SliceEndpoint>,
+    /// Who changed it and when, the latest change first.
+    pub changes: Vec<Change>,
+    /// Its Events, the latest first.
+    pub events: Vec<EventSummary>,
+    /// The gaps in the input, and their consequences.
+    pub unknown: Vec<Unknown>,
+}
 
 /// The properties of a pod that affect its endpoints.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct PodFacts {
+#[schemars(rename = "PodFacts")]
+pub struct PodSummary {
     /// Its namespace.
     pub namespace: String,
     /// Its name.
@@ -77,7 +129,8 @@ pub struct SliceEndpoint {
 /// The allocation state of an IP address or node port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(transform = allow_unknown)]
-pub enum Holding {
+#[schemars(rename = "Holding")]
+pub enum AllocationState {
     /// A Service uses it, and the record of its allocation agrees.
     Held,
     /// A Service uses it, but no IPAddress or NodePort object records that.
@@ -97,7 +150,7 @@ pub enum Holding {
 /// The value of [`Unknown::kind`] when a cluster does not use the default node port range and its real range is unknown.
 pub(crate) const PORT_RANGE: &str = "Node port range";
 
-impl Holding {
+impl AllocationState {
     /// Whether this state is reliable even though the kinds in `unknown` are missing. An unreliable state is printed as `Unknown`.
     #[must_use]
     pub fn is_certain(self, unknown: &[Unknown]) -> bool {
@@ -123,7 +176,7 @@ pub struct AddressExplanation {
     /// The address.
     pub address: String,
     /// Its allocation state.
-    pub holding: Holding,
+    pub holding: AllocationState,
     /// That state as text.
     pub message: String,
     /// Where it comes from.
@@ -151,7 +204,7 @@ pub struct NodePortExplanation {
     /// The port.
     pub port: u16,
     /// Its allocation state.
-    pub holding: Holding,
+    pub holding: AllocationState,
     /// That state as text.
     pub message: String,
     /// Where it comes from.
@@ -191,13 +244,13 @@ pub struct CidrExplanation {
     /// Its CIDRs.
     pub parts: Vec<CidrPart>,
     /// The Services that block its deletion, because no other range contains their addresses.
-    pub blockers: Many<String>,
+    pub blockers: TruncatedList<String>,
     /// What is needed to delete it.
     pub frees: String,
     /// Who changed it and when, the latest change first.
     pub changes: Vec<Change>,
     /// Its Events, the latest first.
-    pub events: Vec<EventFacts>,
+    pub events: Vec<EventSummary>,
     /// The gaps in the input, and their consequences.
     pub unknown: Vec<Unknown>,
 }

@@ -2,7 +2,7 @@
 
 use super::{HistoryKey, Snapshot};
 use crate::explain::related::ObjectId;
-use crate::explain::report::EventFacts;
+use crate::explain::report::EventSummary;
 use crate::text::Uid;
 
 /// An Event, with the kind and the UID of its object.
@@ -10,20 +10,20 @@ use crate::text::Uid;
 pub(super) struct ObjectEvent {
     pub(super) kind: String,
     pub(super) uid: Uid,
-    pub(super) facts: EventFacts,
+    pub(super) summary: EventSummary,
 }
 
 impl Snapshot {
     /// The Events of the subject with this namespace and name.
-    pub(in crate::explain) fn events_of(&self, key: &HistoryKey) -> Vec<EventFacts> {
+    pub(in crate::explain) fn events_of(&self, key: &HistoryKey) -> Vec<EventSummary> {
         let events = self.events.get(key).into_iter().flatten();
-        events.filter(|event| self.is_current(key, event)).map(|event| event.facts.clone()).collect()
+        events.filter(|event| self.is_current(key, event)).map(|event| event.summary.clone()).collect()
     }
 
     /// The latest warning Event of a pod, of a workload, or of a Service or its Endpoints.
-    pub(in crate::explain) fn last_warning(&self, id: &ObjectId) -> Option<&EventFacts> {
+    pub(in crate::explain) fn last_warning(&self, id: &ObjectId) -> Option<&EventSummary> {
         let current = self.warnings.get(id)?.iter().filter(|event| self.is_current(&id.key, event));
-        current.map(|event| &event.facts).max_by_key(|facts| &facts.time)
+        current.map(|event| &event.summary).max_by_key(|summary| &summary.time)
     }
 
     /// Whether the Event is about the object that has this name now. That is assumed if either UID is unknown.

@@ -31,7 +31,7 @@ pub(crate) fn is_redacted(pod: &Pod) -> bool {
 }
 
 impl Snapshot {
-    /// Pass this reason to [`Self::miss`] if the API server does not serve a kind.
+    /// Pass this reason to [`Self::mark_missing`] if the API server does not serve a kind.
     pub const NOT_SERVED: &'static str = "the server does not have this kind";
 
     pub(crate) fn selected_pods<'a>(&'a self, service: &Service) -> impl Iterator<Item = &'a Arc<Pod>> {
@@ -227,7 +227,7 @@ impl Snapshot {
     }
 
     /// Records that the other Services in the subject's namespace were added too.
-    pub fn know_other_services(&mut self) {
+    pub fn mark_other_services_known(&mut self) {
         self.has_other_services = true;
     }
 

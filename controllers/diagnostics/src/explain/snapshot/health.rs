@@ -9,40 +9,40 @@ use service_controllers_health::annotation::HEALTH_CHECK;
 
 use crate::cache::label;
 use crate::explain::related::Key;
-use crate::explain::report::EventFacts;
+use crate::explain::report::EventSummary;
 use crate::keys;
 use crate::objects::{EndpointsWire, MetaWire, PortWire, SliceWire, stored};
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     /// The slices that have the health check annotation.
-    pub slices: BTreeMap<Key, EndpointSlice>,
+    pub(crate) slices: BTreeMap<Key, EndpointSlice>,
     /// The names of the annotated slices, by Service.
-    pub of_service: BTreeMap<Key, BTreeSet<String>>,
+    pub(crate) of_service: BTreeMap<Key, BTreeSet<String>>,
     /// The Services whose Endpoints object has the annotation. The annotation has no effect on an Endpoints object.
-    pub annotated_endpoints: BTreeSet<Key>,
+    pub(crate) annotated_endpoints: BTreeSet<Key>,
     /// The slices and Endpoints objects that list ready addresses but have no health check, by Service and then by `Kind name`.
-    pub unchecked: BTreeMap<Key, BTreeMap<String, Unchecked>>,
+    pub(crate) unchecked: BTreeMap<Key, BTreeMap<String, Unchecked>>,
     /// The Events of each slice.
-    pub events: BTreeMap<Key, Vec<SliceEvent>>,
+    pub(crate) events: BTreeMap<Key, Vec<SliceEvent>>,
     /// The controller's `--health-check-cidrs`, if the user gave them.
-    pub cidrs: Option<Vec<IpNet>>,
+    pub(crate) cidrs: Option<Vec<IpNet>>,
 }
 
 #[derive(Debug)]
 pub(crate) struct SliceEvent {
-    pub name: String,
-    pub slice_uid: String,
-    pub details: EventFacts,
+    pub(crate) name: String,
+    pub(crate) slice_uid: String,
+    pub(crate) details: EventSummary,
 }
 
 /// The ready addresses of a slice or an Endpoints object that has no health check.
 #[derive(Debug)]
 pub(crate) struct Unchecked {
     /// Whether the addresses come from an Endpoints object, directly or through a mirrored slice.
-    pub is_from_endpoints: bool,
-    pub port_names: Vec<String>,
-    pub ready: Vec<IpAddr>,
+    pub(crate) is_from_endpoints: bool,
+    pub(crate) port_names: Vec<String>,
+    pub(crate) ready: Vec<IpAddr>,
 }
 
 impl Health {

@@ -31,7 +31,7 @@ use super::kind::Kind;
 use super::pending::missing_values;
 use super::probe_kills::ProbeFailure;
 use super::related::{Key, ObjectId, Related, selects};
-use super::report::EventFacts;
+use super::report::EventSummary;
 use super::wire::{EventWire, HistoryWire};
 use crate::cache::{Interners, Pod, label};
 use crate::index::Index;
@@ -39,7 +39,7 @@ use crate::index::endpoints::EndpointsObject;
 use crate::index::slice_set::SliceSet;
 use crate::keys;
 use crate::objects::{
-    AddressWire, EndpointsWire, IpAddressWire, MetaWire, NodeWire, SliceWire, SubsetWire, WatchedService,
+    AddressWire, EndpointsWire, IpAddressWire, MetaWire, NodeWire, ServiceWire, SliceWire, SubsetWire,
     partial,
 };
 use crate::subsets::{Subset, SubsetAddress};
@@ -75,6 +75,13 @@ pub enum Subject {
     NodePort(u16),
     /// A ServiceCIDR.
     Cidr(String),
+    /// A NodePortRange or a ServicePool.
+    Range {
+        /// [`Kind::NodePortRange`] or [`Kind::ServicePool`].
+        kind: Kind,
+        /// Its name.
+        name: String,
+    },
     /// The Services or pods in one namespace whose labels match a selector.
     Selected {
         /// [`Kind::Service`] or [`Kind::Pod`].
@@ -98,7 +105,7 @@ impl Subject {
             | Self::Pod { namespace, .. }
             | Self::Slice { namespace, .. }
             | Self::Selected { namespace, .. } => Some(namespace),
-            Self::Address(_) | Self::NodePort(_) | Self::Cidr(_) | Self::All => None,
+            Self::Address(_) | Self::NodePort(_) | Self::Cidr(_) | Self::Range { .. } | Self::All => None,
         }
     }
 
@@ -214,12 +221,12 @@ impl Snapshot {
     }
 
     /// Records that all relevant objects of a kind have been added.
-    pub fn know(&mut self, kind: Kind) {
+    pub fn mark_known(&mut self, kind: Kind) {
         self.known.insert(kind);
     }
 
     /// Records that the objects of a kind could not be read.
-    pub fn miss(&mut self, kind: Kind, why: impl Into<String>) {
+    pub fn mark_missing(&mut self, kind: Kind, why: impl Into<String>) {
         self.unknown.insert(kind, why.into());
     }
 
@@ -285,7 +292,7 @@ impl Snapshot {
     /// # Errors
     /// If the JSON cannot be decoded as that kind.
     pub fn add(&mut self, kind: Kind, json: &[u8]) -> Result<(), serde_json::Error> {
-        self.know(kind);
+        self.mark_known(kind);
         match kind {
             Kind::Service => self.add_service(json),
             Kind::Pod => self.add_pod(json),
@@ -354,7 +361,7 @@ impl Snapshot {
     }
 
     fn add_service(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
-        let WatchedService { service: wire, policies, .. } = read(json)?;
+        let wire: ServiceWire = read(json)?;
         let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
         // Every Service is kept, because any Service may use an address or port that the subject requests. Services outside the subject
         // may arrive as PartialObjectMetadata, when only their names are needed.
@@ -363,7 +370,7 @@ impl Snapshot {
         object.metadata.managed_fields = None;
         object.spec.iter_mut().for_each(fill_cluster_ips);
         if is_in_subject {
-            self.index.apply_service_with(&wire, policies);
+            self.index.apply_service(&wire);
             // The Service's history is also the history of its addresses and node ports.
             let described = match self.subject {
                 Subject::Address(ip) => claims::has(&object, Value::Address(ip)).then(|| ip.to_string()),
@@ -458,7 +465,7 @@ impl Snapshot {
         // Service's selector is removed, and a snapshot cannot read the object again.
         let (namespace, name) = self.index.names(&meta.namespace, &meta.name);
         let object = EndpointsObject::read(wire, &mut self.index.shared);
-        self.index.endpoints_written(&namespace, &name, object);
+        self.index.put_endpoints(&namespace, &name, object);
         Ok(())
     }
 
@@ -469,7 +476,7 @@ impl Snapshot {
             Subject::Slice { namespace, name } => ("EndpointSlice", Some(namespace), Some(name)),
             Subject::Cidr(name) => ("ServiceCIDR", None, Some(name)),
             Subject::Selected { kind, namespace, .. } => (kind.name(), Some(namespace), None),
-            Subject::All => ("Service", None, None),
+            Subject::Range { .. } | Subject::All => ("Service", None, None),
             Subject::Address(_) | Subject::NodePort(_) => return Ok(()),
         };
         let mut wire: EventWire = read(json)?;
@@ -483,7 +490,7 @@ impl Snapshot {
             return Ok(());
         }
         let event_name = std::mem::take(&mut wire.metadata.name);
-        let event = EventFacts::from(wire);
+        let event = EventSummary::from(wire);
         if let Some(failure) = ProbeFailure::read(&object, &event) {
             self.probe_failures
                 .entry((object.namespace.clone(), object.name.clone()))
@@ -491,10 +498,14 @@ impl Snapshot {
                 .push(failure);
         }
         let key = (if kind == "ServiceCIDR" { String::new() } else { object.namespace }, object.name);
-        let event = ObjectEvent { kind: object.kind.clone(), uid: object.uid.as_str().into(), facts: event };
+        let event =
+            ObjectEvent { kind: object.kind.clone(), uid: object.uid.as_str().into(), summary: event };
         if object.kind == "EndpointSlice" {
-            let event =
-                health::SliceEvent { name: event_name, slice_uid: object.uid, details: event.facts.clone() };
+            let event = health::SliceEvent {
+                name: event_name,
+                slice_uid: object.uid,
+                details: event.summary.clone(),
+            };
             self.health.events.entry(key.clone()).or_default().push(event);
         }
         let is_kind = object.kind == kind || (kind == "Service" && object.kind == "Endpoints");
@@ -502,8 +513,8 @@ impl Snapshot {
             self.events.entry(key.clone()).or_default().push(event.clone());
         }
         let is_of_service = matches!(object.kind.as_str(), "Service" | "Endpoints");
-        if event.facts.r#type == "Warning"
-            && (is_of_service || object.kind == "Pod" || event.facts.reason == "FailedCreate")
+        if event.summary.r#type == "Warning"
+            && (is_of_service || object.kind == "Pod" || event.summary.reason == "FailedCreate")
         {
             let id =
                 if is_of_service { ObjectId::service(&key) } else { ObjectId { kind: object.kind, key } };

@@ -192,7 +192,7 @@ impl Snapshot {
         let events = self.events.values_mut().flatten().filter(|_| explains_pods);
         let warnings =
             self.warnings.iter_mut().filter(|(id, _)| id.kind == "Pod").flat_map(|(_, events)| events);
-        for event in events.chain(warnings).map(|event| &mut event.facts) {
+        for event in events.chain(warnings).map(|event| &mut event.summary) {
             event.message = format!("{} (see kubectl describe pod)", event.reason);
         }
         for failure in self.probe_failures.values_mut().flatten() {

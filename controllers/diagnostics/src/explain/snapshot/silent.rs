@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::jiff::Timestamp;
 
 use super::Snapshot;
-use crate::explain::report::EventFacts;
+use crate::explain::report::EventSummary;
 use crate::explain::wire::EventWire;
 use crate::keys::{NODE_ANSWERS, NODE_SILENT};
 
@@ -22,7 +22,7 @@ impl Snapshot {
     /// Remembers an Event about a Node, if it is the latest about that Node's silence.
     pub(super) fn add_node_event(&mut self, wire: EventWire) {
         let (node, name) = (wire.involved_object.name.clone(), wire.metadata.name.clone());
-        let EventFacts { time, reason, .. } = wire.into();
+        let EventSummary { time, reason, .. } = wire.into();
         let is_silent = reason == NODE_SILENT;
         if let Ok(time) = time.parse()
             && (is_silent || reason == NODE_ANSWERS)

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use service_client::protobuf::ContentType;
 
-use super::explanation::{PodExplanation, ServiceExplanation, SliceExplanation};
 use super::planned::Planned;
-use super::report::others::{AddressExplanation, CidrExplanation, NodePortExplanation};
-use super::report::{EndpointConditions, EndpointHints, PodState, SliceState};
+use super::report::others::{
+    AddressExplanation, CidrExplanation, NodePortExplanation, PodExplanation, SliceExplanation,
+};
+use super::report::{EndpointConditions, EndpointHints, PodState, ServiceExplanation, SliceState};
 use super::*;
 use crate::requests::slices::{self, SliceWrite};
 
@@ -117,8 +119,8 @@ impl Scenario {
         for (number, pod) in self.pods.iter().enumerate() {
             add(&mut snapshot, Kind::Pod, &pod.json(number));
         }
-        snapshot.know(Kind::Pod);
-        snapshot.know(Kind::EndpointSlice);
+        snapshot.mark_known(Kind::Pod);
+        snapshot.mark_known(Kind::EndpointSlice);
         snapshot
     }
 
@@ -146,7 +148,7 @@ impl Scenario {
         let mut written = Vec::new();
         for (number, write) in planned.plan.writes.iter().enumerate() {
             assert!(matches!(write, SliceWrite::Create(_)));
-            let request = slices::request(&"n".into(), write).unwrap();
+            let request = slices::request(ContentType::Json, &"n".into(), write).unwrap();
             let mut slice: Value = serde_json::from_slice(&request.body).unwrap();
             slice["metadata"]["name"] = format!("s-{number}").into();
             slice["metadata"]["uid"] = format!("slice-{number}").into();
@@ -163,7 +165,7 @@ fn add(snapshot: &mut Snapshot, kind: Kind, object: &Value) {
 }
 
 fn explain_scenario(snapshot: &Snapshot, scenario: &Scenario) -> ServiceExplanation {
-    of_service(snapshot, "n", "s", &scenario.settings()).unwrap()
+    super::service(snapshot, "n", "s", &scenario.settings()).unwrap()
 }
 
 /// Maps an IP family and a pod name to the slice name, conditions and hints of the pod's endpoint.
@@ -339,7 +341,7 @@ fn unreadable_nodes_are_reported_as_unknown() {
     let mut snapshot = Snapshot::new(Subject::Service { namespace: "n".into(), name: "s".into() });
     add(&mut snapshot, Kind::Service, &scenario.service());
     add(&mut snapshot, Kind::Pod, &scenario.pods[0].json(0));
-    snapshot.miss(Kind::Node, "nodes is forbidden");
+    snapshot.mark_missing(Kind::Node, "nodes is forbidden");
     snapshot.settle();
     let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
     assert_eq!(explanation.pods[0].reason, Reason::Ready);
@@ -410,17 +412,17 @@ fn snapshot_with_allocations(subject: Subject) -> Snapshot {
 
 #[test]
 fn addresses_and_node_ports_are_explained_with_their_holder() {
-    use super::report::others::Holding;
+    use super::report::others::AllocationState;
     for (ip, holding, fragment) in [
         (
             "10.96.0.9",
-            Holding::Held,
+            AllocationState::Held,
             "a cluster IP of Service n/s; in the lower band of 10.96.0.0/24 (ServiceCIDR kubernetes)",
         ),
-        ("10.96.0.77", Holding::Orphaned, "assigns it to services/n/gone, which does not use it"),
-        ("10.96.0.50", Holding::Free, "in the upper band of 10.96.0.0/24 (ServiceCIDR kubernetes)"),
-        ("10.96.0.0", Holding::Unavailable, "never allocated"),
-        ("10.9.9.9", Holding::Unavailable, "not in any ServiceCIDR"),
+        ("10.96.0.77", AllocationState::Orphaned, "assigns it to services/n/gone, which does not use it"),
+        ("10.96.0.50", AllocationState::Free, "in the upper band of 10.96.0.0/24 (ServiceCIDR kubernetes)"),
+        ("10.96.0.0", AllocationState::Unavailable, "never allocated"),
+        ("10.9.9.9", AllocationState::Unavailable, "not in any ServiceCIDR"),
     ] {
         let ip: std::net::IpAddr = ip.parse().unwrap();
         let found = address(&snapshot_with_allocations(Subject::Address(ip)), ip);
@@ -428,9 +430,9 @@ fn addresses_and_node_ports_are_explained_with_their_holder() {
         assert!(found.message.contains(fragment), "{found:?}");
     }
     for (port, holding, fragment) in [
-        (30080, Holding::Unrecorded, "a node port of Service n/s"),
-        (30500, Holding::Free, "not used by any Service"),
-        (8080, Holding::Unavailable, "not in any node port range"),
+        (30080, AllocationState::Unrecorded, "a node port of Service n/s"),
+        (30500, AllocationState::Free, "not used by any Service"),
+        (8080, AllocationState::Unavailable, "not in any node port range"),
     ] {
         let found = node_port(&snapshot_with_allocations(Subject::NodePort(port)), port);
         assert_eq!(found.holding, holding, "{found:?}");

@@ -17,16 +17,16 @@ use crate::keys;
 
 #[derive(Debug)]
 pub(super) struct Definition {
-    pub id: ObjectId,
-    pub role: Role,
+    pub(crate) id: ObjectId,
+    pub(crate) role: Role,
     /// The position of the definition's file in the list of files.
-    pub file: usize,
-    pub line: usize,
-    pub is_stored: bool,
-    pub omits_namespace: bool,
-    pub json: Vec<u8>,
+    pub(crate) file: usize,
+    pub(crate) line: usize,
+    pub(crate) is_stored: bool,
+    pub(crate) omits_namespace: bool,
+    pub(crate) json: Vec<u8>,
     /// A hash of the content, which is the same for identical definitions.
-    pub digest: u64,
+    pub(crate) digest: u64,
 }
 
 /// How an object takes part in findings.
@@ -91,13 +91,13 @@ pub(super) enum Name {
 
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    pub names: Vec<Name>,
-    pub references: Vec<Name>,
+    pub(crate) names: Vec<Name>,
+    pub(crate) references: Vec<Name>,
     /// Optional references. If a real reference is wrong, the checks use the objects found here to suggest the intended target. A few such
     /// objects are enough for that.
-    pub hints: Vec<Name>,
+    pub(crate) hints: Vec<Name>,
     /// A workload's pod labels, or the labels that a Service or a NetworkPolicy selects. The empty label comes last.
-    pub labels: Vec<String>,
+    pub(crate) labels: Vec<String>,
 }
 
 /// Returns the labels in `map` as `key=value`, followed by the empty label. Labels that controllers add to pods are omitted, because no

@@ -7,12 +7,12 @@ const ENVIRONMENT_PARENTS: [&str; 4] = ["clusters", "environments", "envs", "ove
 
 #[derive(Debug, Default)]
 pub(super) struct File {
-    pub name: String,
-    pub path: Vec<String>,
-    pub is_rendered: bool,
-    pub environment: Option<String>,
+    pub(crate) name: String,
+    pub(crate) path: Vec<String>,
+    pub(crate) is_rendered: bool,
+    pub(crate) environment: Option<String>,
     /// The namespace to use if an object in this file specifies none. The boolean is true if this namespace is a guess.
-    pub namespace: Option<(String, bool)>,
+    pub(crate) namespace: Option<(String, bool)>,
 }
 
 impl File {

@@ -46,7 +46,6 @@ pub struct Layout {
 #[derive(Debug, Default)]
 pub struct Set {
     objects: Vec<usize>,
-    files: Vec<String>,
     /// The fingerprints of the objects, or `None` if the set is the whole input.
     members: Option<HashSet<u64>>,
     view: View,
@@ -62,12 +61,6 @@ impl Set {
     #[must_use]
     pub fn objects(&self) -> &[usize] {
         &self.objects
-    }
-
-    /// The files that contain the set's objects. An [`Input`] skips the other objects in these files.
-    #[must_use]
-    pub fn files(&self) -> &[String] {
-        &self.files
     }
 
     /// Whether the set is the whole input with no adjustments. If so, an [`Input`] reads the same objects even if [`Input::arrange`] is not
@@ -173,7 +166,6 @@ impl Layout {
             Set {
                 members: (!is_single_set).then(|| members.collect()),
                 objects: all,
-                files: files.clone().map(|file| file.name.clone()).collect(),
                 view,
                 findings: subjects
                     .iter()

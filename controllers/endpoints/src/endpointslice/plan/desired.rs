@@ -1,7 +1,7 @@
 //! Turns the pods of a Service into the endpoints that it should have.
 //!
 //! A selected pod is an endpoint if it has an address and a Node, and its phase is neither Succeeded nor Failed. This rule is in
-//! [`EndpointRules::conditions`], because the diagnostics need it too. That function also sets the three conditions:
+//! `EndpointRules::conditions`, because the diagnostics need it too. That function also sets the three conditions:
 //!
 //! * `serving` is the pod's Ready condition. It is also true for an endpoint that is kept during a node disruption.
 //! * `terminating` is true once the pod has a deletion timestamp.
@@ -21,14 +21,14 @@ use crate::cache::{
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::target_ports;
 use crate::text::Text;
-use crate::verdict::{Conditions, EndpointRules, LeftOut};
+use crate::verdict::{Conditions, LeftOut};
 
 /// The desired endpoints of a Service in one IP family.
 #[derive(Debug, Default)]
 pub(super) struct DesiredEndpoints {
-    pub groups: Vec<PortGroup>,
+    pub(crate) groups: Vec<PortGroup>,
     /// The pods that are skipped because they have no Node, or their Node does not exist.
-    pub without_node: Vec<Text>,
+    pub(crate) without_node: Vec<Text>,
     /// The index in `groups` for each list of container ports, so that target ports are not resolved again for every pod.
     resolved: Vec<(Arc<[NamedPort]>, usize)>,
 }
@@ -38,34 +38,32 @@ pub(super) struct DesiredEndpoints {
 /// A Service has several groups if its pods give a named `targetPort` different numbers.
 #[derive(Debug, Default)]
 pub(super) struct PortGroup {
-    pub ports: Ports,
+    pub(crate) ports: Ports,
     /// An endpoint becomes `None` when an existing slice takes it.
     endpoints: Vec<Option<Endpoint>>,
     index_by_pod: HashMap<Text, usize>,
 }
 
 impl DesiredEndpoints {
-    pub(super) fn new(
-        inputs: &Inputs<'_>,
-        rules: &EndpointRules<'_>,
-        scope: &Scope<'_>,
-        family: AddressType,
-    ) -> Self {
+    pub(super) fn new(inputs: &Inputs<'_>, scope: &Scope<'_>, family: AddressType) -> Self {
         let pods = match scope {
             Scope::All(pods) => pods,
             Scope::Pods { changed, .. } => &changed.iter().filter_map(|(_, pod)| *pod).collect(),
         };
         let mut desired = Self::default();
         for pod in pods {
-            desired.add(inputs, rules, family, pod);
+            desired.add(inputs, family, pod);
         }
         desired
     }
 
-    fn add(&mut self, inputs: &Inputs<'_>, rules: &EndpointRules<'_>, family: AddressType, pod: &Pod) {
-        let node =
-            pod.node.as_ref().and_then(|name| inputs.nodes.get(name)).or_else(|| rules.assumed_node(pod));
-        let verdict = rules.conditions(pod, node.is_some(), family);
+    fn add(&mut self, inputs: &Inputs<'_>, family: AddressType, pod: &Pod) {
+        let node = pod
+            .node
+            .as_ref()
+            .and_then(|name| inputs.nodes.get(name))
+            .or_else(|| inputs.rules.assumed_node(pod));
+        let verdict = inputs.rules.conditions(pod, node.is_some(), family);
         if matches!(verdict, Err(LeftOut::TerminalPhase | LeftOut::NoAddress)) {
             return;
         }

@@ -17,14 +17,14 @@ pub(super) enum Action {
 #[derive(Debug)]
 pub(super) struct Draft {
     /// The stored slice, or `None` for a new one.
-    pub existing: Option<Arc<Slice>>,
-    pub ports: Ports,
+    pub(crate) existing: Option<Arc<Slice>>,
+    pub(crate) ports: Ports,
     /// The list is shared with the stored slice until an endpoint changes.
-    pub endpoints: Arc<Vec<Endpoint>>,
-    pub action: Action,
+    pub(crate) endpoints: Arc<Vec<Endpoint>>,
+    pub(crate) action: Action,
     /// Whether the stored slice has wrong labels, ports or endpoints. As in upstream, wrong hints do not count.
     /// An outdated slice is the first to get new endpoints, and its labels are copied from the Service again.
-    pub is_outdated: bool,
+    pub(crate) is_outdated: bool,
 }
 
 impl Draft {

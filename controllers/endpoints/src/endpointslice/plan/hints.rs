@@ -124,8 +124,8 @@ pub fn minimum(share: f64, endpoints: usize) -> usize {
 fn allocations(topology: &Topology, ready: usize) -> Result<Allocations, Withheld> {
     let shares = match topology {
         Topology::Shares(shares) => shares,
-        Topology::Unknown { why } => {
-            let cause = if topology.lacks_node_info() {
+        Topology::Unknown { why, lacks_node_info } => {
+            let cause = if *lacks_node_info {
                 WithheldCause::InsufficientNodeInfo
             } else {
                 WithheldCause::SingleZone

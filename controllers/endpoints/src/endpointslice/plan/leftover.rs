@@ -14,25 +14,19 @@ use crate::keys;
 use crate::requests::slices::SliceWrite;
 use crate::text::Uid;
 
-/// [`without_selector_in`] for a Service whose traffic policies are `Cluster`, and whose pods are unknown.
-#[must_use]
-pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<Slice>]) -> SlicePlan {
-    without_selector_in(&Index::default(), service, slices, mirror)
-}
-
 /// Removes the pods that the `mirror` of the Service's Endpoints object replaces, and deletes the slices that become empty. Every other
 /// endpoint stays, as with upstream's controller, because it may be the only one that works.
 ///
 /// The mirrored pods stay too. If they were removed, readers would see them move from one slice to another.
 #[must_use]
-pub fn without_selector_in(
+pub fn without_selector(
     index: &Index,
     service: &Service,
     slices: &[Arc<Slice>],
     mirror: &[Arc<Slice>],
 ) -> SlicePlan {
     let mut plan = SlicePlan::default();
-    if slices.is_empty() || keeps_all_pods(index, service) {
+    if slices.is_empty() || keeps_all_pods(service) {
         return plan;
     }
     // A pod that the mirror lists with another address stays too, because an Endpoints object usually has only one IP family.
@@ -59,9 +53,8 @@ pub fn without_selector_in(
 
 /// Whether no other address can stand in for the Service's pods. The clients of a headless Service resolve individual pods, and with a
 /// `Local` policy, each pod serves its own Node. An ExternalName does not use its mirror, and may be rolled back.
-fn keeps_all_pods(index: &Index, service: &Service) -> bool {
-    let details = index.service_details(&service.namespace, &service.name);
-    service.external_name || service.headless || details.is_some_and(|details| details.has_local_policy)
+fn keeps_all_pods(service: &Service) -> bool {
+    service.external_name || service.headless || service.has_local_policy
 }
 
 /// Whether a user must have written an endpoint that names a pod. A controller always writes the pod's UID and the pod's own address.
@@ -72,17 +65,6 @@ fn is_hand_written(index: &Index, service: &Service, endpoint: &Endpoint) -> boo
         pod.uid == uid && endpoint.addresses.iter().any(|address| !pod.ips.contains(address))
     });
     uid == Uid::Absent || is_overwritten
-}
-
-/// Deletes all slices that the Service owns. The running controllers never do this.
-#[must_use]
-pub fn without_pods(service: &Service, slices: &[Arc<Slice>]) -> SlicePlan {
-    let mut plan = SlicePlan::default();
-    for old in owned(service, slices) {
-        plan.removed += old.endpoints.len();
-        plan.writes.push(SliceWrite::Delete(Arc::clone(old)));
-    }
-    plan
 }
 
 /// The endpoints that name a pod, and whose address the `mirror` does not list, by slice. Slices without any are omitted.

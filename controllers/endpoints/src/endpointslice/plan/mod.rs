@@ -7,7 +7,7 @@
 //! 3. `hints` distributes the endpoints over the zones, if the Service has `topology-mode: Auto`.
 //! 4. `writes` turns the drafts into creates, updates and deletes.
 
-pub mod desired;
+pub(crate) mod desired;
 mod draft;
 pub mod hints;
 mod leftover;
@@ -21,14 +21,11 @@ use smallvec::SmallVec;
 use self::desired::DesiredEndpoints;
 use self::draft::Draft;
 use self::hints::HintOutcome;
-pub use self::leftover::{unmirrored_pods, without_pods, without_selector, without_selector_in};
+pub use self::leftover::{unmirrored_pods, without_selector};
 use super::inputs::{Inputs, Scope};
 use crate::cache::{AddressType, Slice};
-#[allow(deprecated)]
-pub use crate::compat::endpointslice::repack;
 use crate::requests::slices::SliceWrite;
 use crate::text::Text;
-use crate::verdict::EndpointRules;
 
 /// The writes for a Service, and the facts that its metrics and Events report.
 #[derive(Clone, Debug, Default)]
@@ -52,22 +49,16 @@ pub struct SlicePlan {
     pub without_node: Vec<Text>,
 }
 
-/// [`with_rules`] with the default options.
-#[must_use]
-pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
-    with_rules(inputs, &EndpointRules::with_defaults(inputs.service), scope)
-}
-
 /// Plans the slices of a Service that has a selector.
 ///
 /// Returns `None` if an incremental plan would create or delete a slice. The caller then needs a full plan, because only a plan of all pods
 /// can decide whether an empty placeholder slice is needed and whether a slice can be reused.
 #[must_use]
-pub fn with_rules(inputs: &Inputs<'_>, rules: &EndpointRules<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
+pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
     let mut plan = SlicePlan::default();
     let families = inputs.service.slice_families();
     for &family in families {
-        let mut desired = DesiredEndpoints::new(inputs, rules, scope, family);
+        let mut desired = DesiredEndpoints::new(inputs, scope, family);
         plan.without_node.append(&mut desired.without_node);
 
         let mut drafts = packer::pack(inputs, scope, family, desired, &mut plan);

@@ -237,7 +237,7 @@ pub(super) fn ensure_placeholder(service: &Service, drafts: &mut Vec<Draft>) {
     let is_placeholder = |slice: &Slice| {
         slice.endpoints.is_empty()
             && slice.ports.is_empty()
-            && slice.labels.valued().eq(slice_labels(service).valued())
+            && slice.labels.with_values().eq(slice_labels(service).with_values())
             && !has_wrong_headless_label(slice, service)
     };
     match &mut drafts[..] {

@@ -29,12 +29,12 @@ pub enum LeftOut {
 
 impl LeftOut {
     /// The reasons that apply to slices.
-    pub const OF_SLICES: [Self; 5] =
+    pub(crate) const OF_SLICES: [Self; 5] =
         [Self::TerminalPhase, Self::NoAddress, Self::NoAddressOfFamily, Self::NoNode, Self::NodeUnknown];
 
     /// Its name in metric labels and explanations.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::TerminalPhase => "TerminalPhase",
             Self::NoAddress => "NoAddress",
@@ -56,38 +56,6 @@ pub struct Conditions {
     pub serving: bool,
     /// The pod is being deleted.
     pub terminating: bool,
-}
-
-/// [`EndpointRules::conditions`] with the default options.
-///
-/// # Errors
-/// Returns the reason if the pod is not an endpoint in that family.
-pub fn in_slices(
-    service: &Service,
-    pod: &Pod,
-    node_exists: bool,
-    family: AddressType,
-) -> Result<Conditions, LeftOut> {
-    EndpointRules::with_defaults(service).conditions(pod, node_exists, family)
-}
-
-/// [`EndpointRules::left_out`] with the default options.
-#[must_use]
-pub fn left_out(service: &Service, pod: &Pod, node_exists: bool) -> Option<LeftOut> {
-    EndpointRules::with_defaults(service).left_out(pod, node_exists)
-}
-
-/// [`EndpointRules::in_endpoints`] with the default options.
-///
-/// # Errors
-/// Returns the reason if the object omits the pod.
-pub fn in_endpoints(
-    service: &Service,
-    pod: &Pod,
-    node_exists: bool,
-    has_ports: bool,
-) -> Result<bool, LeftOut> {
-    EndpointRules::with_defaults(service).in_endpoints(pod, node_exists, has_ports)
 }
 
 /// The IP family of a Service's `Endpoints`, which is the Service's primary family.

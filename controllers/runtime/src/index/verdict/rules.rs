@@ -21,7 +21,6 @@ const MAX_WITHDRAWN_PER_POD: usize = 2;
 
 /// The settings with which pods become endpoints. The defaults give the same endpoints as upstream's controllers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct EndpointOptions {
     /// `--keep-endpoints-during-node-disruption`
     pub keep_during_node_disruption: bool,
@@ -43,17 +42,14 @@ impl EndpointOptions {
     /// The part of a pod's details that the rules read. If it changes, the pod's Services must be reconciled.
     #[must_use]
     pub fn relevant_details(&self, details: Option<&PodDetails>) -> PodDetails {
-        let mut relevant = PodDetails::default();
-        if let Some(details) = details {
-            relevant.is_unconfirmed = self.keep_during_node_disruption && details.is_unconfirmed;
-        }
-        relevant
+        let is_unconfirmed =
+            self.keep_during_node_disruption && details.is_some_and(|pod| pod.is_unconfirmed);
+        PodDetails { is_unconfirmed, ..PodDetails::default() }
     }
 }
 
 /// Everything that decides the endpoints of one Service, apart from the pod in question.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct EndpointRules<'a> {
     /// The Service.
     pub service: &'a Service,
@@ -61,7 +57,7 @@ pub struct EndpointRules<'a> {
     /// Whether the flag is set, and the Service is not exempt.
     may_keep: bool,
     /// The IP families in which endpoints are kept, each with the pods of those endpoints.
-    kept: SmallVec<[(AddressType, Vec<&'a Pod>); 2]>,
+    kept: Vec<(AddressType, Vec<&'a Pod>)>,
     /// The names of the pods on silent Nodes.
     silent: HashSet<&'a str>,
     /// The IP families in which those pods are withdrawn.
@@ -80,7 +76,7 @@ impl<'a> EndpointRules<'a> {
     pub fn with_nodes(index: &'a Index, service: &'a Service, node_exists: impl Fn(&str) -> bool) -> Self {
         let mut rules = Self {
             namespace: index.namespace(&service.namespace),
-            may_keep: index.options.keep_during_node_disruption && !is_exempt(index, service),
+            may_keep: index.options.keep_during_node_disruption && !is_exempt(service),
             silent: index.pods_on_silent_nodes(service),
             ..Self::with_defaults(service)
         };
@@ -106,7 +102,7 @@ impl<'a> EndpointRules<'a> {
             service,
             namespace: None,
             may_keep: false,
-            kept: SmallVec::new(),
+            kept: Vec::new(),
             silent: HashSet::default(),
             withdrawn_in: SmallVec::new(),
         }
@@ -281,9 +277,8 @@ impl<'a> EndpointRules<'a> {
 }
 
 /// Whether the endpoints of a Service are never kept.
-fn is_exempt(index: &Index, service: &Service) -> bool {
-    let details = index.service_details(&service.namespace, &service.name);
-    match details.and_then(|details| details.keep_endpoints.as_ref()) {
+fn is_exempt(service: &Service) -> bool {
+    match &service.keep_endpoints {
         // Its endpoints stay ready anyway.
         _ if service.publish_not_ready => true,
         Some(Ok(keep)) => !keep,

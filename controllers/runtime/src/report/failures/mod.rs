@@ -5,18 +5,18 @@
 //!
 //! A subject is an operation that can fail, such as a watch or the reconcile of one object. One incident can affect many subjects.
 //!
-//! Causes are classified by these methods: `is_silence` (the server did not respond), `is_answer` (the server responded) and `is_usual`
+//! Causes are classified by these methods: `has_no_response` (the server did not respond), `is_response` (the server responded) and `is_routine`
 //! (a routine failure).
 
 use std::time::Duration;
 
 use foldhash::HashMap;
+use service_client::cause::Cause;
+use service_client::watch::cache::ObjectName;
 use service_client::watch::outage::SERVER_START;
 use tokio::time::Instant;
 
-use super::cause::Cause;
-use crate::controller::{ControllerId, Key, ObjectName};
-use crate::objects::ObjectKind;
+use crate::controller::Controller;
 use crate::text::Text;
 
 /// A lasting incident is logged again after this time.
@@ -31,39 +31,15 @@ const MIN_RECURRENCE: Duration = Duration::from_secs(10);
 
 /// The operation that fails.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Subject {
-    /// The watch of a kind.
-    Watch(ObjectKind),
-    /// A watch of the ledger, which tracks the allocated cluster IPs and node ports.
-    LedgerWatch(ObjectKind),
-    /// The election, by the name of its lease.
-    Lease(Text),
-    /// A controller's work on an object.
-    Key(Key),
-    /// The writing of Events.
-    Events,
-}
-
-/// The internal form of a [`Subject`]. Unlike `Subject`, whose public API is fixed, it can name any controller and any resource.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Origin {
+pub(crate) enum Subject {
     /// The watch of a resource, and the controllers that read it.
     Watch(&'static str, Option<Text>),
+    /// The election, by the name of its Lease.
     Lease(Text),
-    Key(ControllerId, ObjectName),
+    /// A controller's work on an object.
+    Key(Controller, ObjectName),
+    /// The writing of Events.
     Events,
-}
-
-impl From<&Subject> for Origin {
-    fn from(subject: &Subject) -> Self {
-        match subject {
-            Subject::Watch(kind) => Self::Watch(kind.resource(), None),
-            Subject::LedgerWatch(kind) => Self::Watch(kind.resource(), Some("the ledger".into())),
-            Subject::Lease(name) => Self::Lease(name.clone()),
-            Subject::Key(key) => Self::Key(key.controller.into(), key.clone().into()),
-            Subject::Events => Self::Events,
-        }
-    }
 }
 
 /// How to log one failure.
@@ -79,26 +55,26 @@ pub(crate) enum LogAction {
 
 /// The extent of an incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub(crate) struct Span {
     /// How long it has lasted.
-    pub lasted: Duration,
+    pub(crate) lasted: Duration,
     /// How many attempts have failed.
-    pub tries: u64,
+    pub(crate) tries: u64,
     /// How many subjects are affected. For an incident that has ended, this is the peak number.
-    pub affected: usize,
+    pub(crate) affected: usize,
 }
 
 /// An incident that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EndedIncident {
     /// The subject of the incident, or `None` if its cause is shared between subjects.
-    pub subject: Option<Origin>,
+    pub(crate) subject: Option<Subject>,
     /// Whether the failed request succeeded in the end. If this is false, the request is no longer needed.
-    pub succeeded: bool,
+    pub(crate) succeeded: bool,
     /// Its cause.
-    pub cause: Cause,
+    pub(crate) cause: Cause,
     /// Its extent.
-    pub span: Span,
+    pub(crate) span: Span,
 }
 
 /// What to log after the failures of one attempt.
@@ -106,11 +82,11 @@ pub(crate) struct EndedIncident {
 pub(crate) struct FailureReport {
     /// The incidents that have ended as a result of these failures. For example, a rejection ends an outage, because it shows that the
     /// server is reachable.
-    pub ended: Vec<EndedIncident>,
+    pub(crate) ended: Vec<EndedIncident>,
     /// How to log each failure, in the order of the failures.
-    pub log_actions: Vec<LogAction>,
+    pub(crate) log_actions: Vec<LogAction>,
     /// Whether the subject needs an Event. An Event is due when an incident first affects the subject, and again every `EVENT_INTERVAL`.
-    pub needs_event: bool,
+    pub(crate) needs_event: bool,
 }
 
 #[derive(Debug)]
@@ -130,7 +106,7 @@ struct Incident {
     /// When the incident ended, or `None` while it lasts.
     ended_at: Option<Instant>,
     /// Maps each affected subject to the time of its last Event.
-    affected: HashMap<Origin, Instant>,
+    affected: HashMap<Subject, Instant>,
     max_affected: usize,
     /// Whether a request of an affected subject has succeeded.
     has_succeeded: bool,
@@ -166,12 +142,12 @@ impl Incident {
     }
 
     /// Removes a subject, and returns whether it was the last affected subject.
-    fn remove_subject(&mut self, subject: &Origin) -> bool {
+    fn remove_subject(&mut self, subject: &Subject) -> bool {
         self.affected.remove(subject).is_some() && self.affected.is_empty()
     }
 
     /// Returns whether the subject needs an Event, and if so records that the subject gets an Event now.
-    fn claim_event(&mut self, subject: &Origin, now: Instant) -> bool {
+    fn claim_event(&mut self, subject: &Subject, now: Instant) -> bool {
         let has_recent_event =
             self.affected.get(subject).is_some_and(|logged| now.duration_since(*logged) < EVENT_INTERVAL);
         if !has_recent_event {
@@ -182,7 +158,7 @@ impl Incident {
     }
 
     fn next_log_action(&mut self, cause: &Cause, now: Instant) -> LogAction {
-        let min_failures_to_log = cause.worth_telling();
+        let min_failures_to_log = cause.warning_threshold();
         let should_log_start = match self.logged {
             None => self.failed_rounds >= min_failures_to_log,
             Some(_) => !self.is_start_logged && now.duration_since(self.since) >= MIN_RECURRENCE,
@@ -208,7 +184,7 @@ impl Incident {
         self.ended_at = Some(now);
         self.affected.clear();
         let lasted = now.duration_since(self.since);
-        let should_log = self.is_start_logged && !(cause.is_usual() && lasted < REMINDER_INTERVAL);
+        let should_log = self.is_start_logged && !(cause.is_routine() && lasted < REMINDER_INTERVAL);
         should_log
             .then_some((Span { lasted, tries: self.tries, affected: self.max_affected }, self.has_succeeded))
     }
@@ -221,7 +197,7 @@ pub(crate) struct Failures {
     shared: HashMap<Cause, Incident>,
     /// The incidents of single subjects. They are grouped by subject, so that handling one subject never scans the incidents of other
     /// subjects.
-    per_subject: HashMap<Origin, HashMap<Cause, Incident>>,
+    per_subject: HashMap<Subject, HashMap<Cause, Incident>>,
     /// When each rejection was last logged. This avoids repeated lines when an admission policy rejects the writes of many Services with
     /// the same message.
     rejections: HashMap<Cause, Instant>,
@@ -231,10 +207,10 @@ pub(crate) struct Failures {
 
 impl Failures {
     /// Records that a subject has failed. There are several causes if it sent several requests concurrently.
-    pub(crate) fn failed(&mut self, subject: &Origin, causes: &[Cause], now: Instant) -> FailureReport {
+    pub(crate) fn failed(&mut self, subject: &Subject, causes: &[Cause], now: Instant) -> FailureReport {
         let mut report = FailureReport::default();
-        if causes.iter().any(|cause| !cause.is_silence()) {
-            if causes.iter().any(Cause::is_answer) {
+        if causes.iter().any(|cause| !cause.has_no_response()) {
+            if causes.iter().any(Cause::is_response) {
                 report.ended = self.record_response(now);
             }
             // If the server now returns a different error, the subject's earlier incidents are over. A request without a response says
@@ -286,11 +262,11 @@ impl Failures {
 
     /// Records that a request of a subject succeeded, and nothing is left to retry.
     #[must_use = "the end of an incident has to be logged"]
-    pub(crate) fn record_success(&mut self, subject: &Origin, now: Instant) -> Vec<EndedIncident> {
+    pub(crate) fn record_success(&mut self, subject: &Subject, now: Instant) -> Vec<EndedIncident> {
         self.end(Some(subject), now, |cause, incident| {
             let was_affected = incident.affected.contains_key(subject);
-            incident.has_succeeded |= was_affected || cause.is_silence();
-            cause.is_silence() || incident.remove_subject(subject)
+            incident.has_succeeded |= was_affected || cause.has_no_response();
+            cause.has_no_response() || incident.remove_subject(subject)
         })
     }
 
@@ -298,17 +274,17 @@ impl Failures {
     #[must_use = "the end of an incident has to be logged"]
     pub(crate) fn record_response(&mut self, now: Instant) -> Vec<EndedIncident> {
         self.end(None, now, |cause, incident| {
-            incident.has_succeeded |= cause.is_silence();
-            cause.is_silence()
+            incident.has_succeeded |= cause.has_no_response();
+            cause.has_no_response()
         })
     }
 
     /// Records that a subject has no more requests to send.
     #[must_use = "the end of an incident has to be logged"]
-    pub(crate) fn record_idle(&mut self, subject: &Origin, now: Instant) -> Vec<EndedIncident> {
+    pub(crate) fn record_idle(&mut self, subject: &Subject, now: Instant) -> Vec<EndedIncident> {
         // An outage does not end when its last subject stops sending requests. Only a response ends it.
         self.end(Some(subject), now, |cause, incident| {
-            incident.remove_subject(subject) && !cause.is_silence()
+            incident.remove_subject(subject) && !cause.has_no_response()
         })
     }
 
@@ -317,7 +293,7 @@ impl Failures {
     #[must_use = "the end of an incident has to be logged"]
     fn end(
         &mut self,
-        subject: Option<&Origin>,
+        subject: Option<&Subject>,
         now: Instant,
         mut is_over: impl FnMut(&Cause, &mut Incident) -> bool,
     ) -> Vec<EndedIncident> {

@@ -1,15 +1,15 @@
 //! Tests which failures are logged. A subject is an operation that can fail, and an incident is a series of failures with one cause.
 //!
-//! `Cause::Unwell` is a server error, `Cause::Overtaken` is a conflict, and `Cause::Broken` is a broken connection.
+//! `Cause::ServerError` is a server error, `Cause::Conflict` is a conflict, and `Cause::ConnectionClosed` is a broken connection.
 
 use super::*;
 use crate::controller::Controller;
 
-const PODS: Origin = Origin::Watch("pods", None);
-const NODES: Origin = Origin::Watch("nodes", None);
+const PODS: Subject = Subject::Watch("pods", None);
+const NODES: Subject = Subject::Watch("nodes", None);
 
-fn key(name: &str) -> Origin {
-    Origin::Key(Controller::Slices.into(), ObjectName::new("n", name))
+fn key(name: &str) -> Subject {
+    Subject::Key(Controller::Slices, ObjectName::new("n", name))
 }
 
 fn denied() -> Cause {
@@ -31,18 +31,18 @@ impl Tracker {
         self.begun + Duration::from_secs(seconds)
     }
 
-    fn failed(&mut self, seconds: u64, subject: &Origin, cause: Cause) -> FailureReport {
+    fn failed(&mut self, seconds: u64, subject: &Subject, cause: Cause) -> FailureReport {
         let now = self.at(seconds);
         self.failures.failed(subject, &[cause], now)
     }
 
-    fn log_action_for(&mut self, seconds: u64, subject: &Origin, cause: Cause) -> LogAction {
+    fn log_action_for(&mut self, seconds: u64, subject: &Subject, cause: Cause) -> LogAction {
         let report = self.failed(seconds, subject, cause);
         assert_eq!(report.ended, []);
         report.log_actions[0]
     }
 
-    fn record_success(&mut self, seconds: u64, subject: &Origin) -> Vec<EndedIncident> {
+    fn record_success(&mut self, seconds: u64, subject: &Subject) -> Vec<EndedIncident> {
         let now = self.at(seconds);
         self.failures.record_success(subject, now)
     }
@@ -53,7 +53,7 @@ fn an_outage_is_logged_once_for_all_subjects_and_its_end_is_logged_with_the_dura
     let mut tracker = Tracker::new();
     assert_eq!(tracker.log_action_for(0, &PODS, Cause::Unreachable), LogAction::Start);
     for seconds in 1..40 {
-        for subject in [&PODS, &NODES, &Origin::Lease("lock".into()), &key("web")] {
+        for subject in [&PODS, &NODES, &Subject::Lease("lock".into()), &key("web")] {
             assert_eq!(tracker.log_action_for(seconds, subject, Cause::Unreachable), LogAction::DebugOnly);
         }
     }
@@ -71,7 +71,7 @@ fn an_outage_is_logged_once_for_all_subjects_and_its_end_is_logged_with_the_dura
 #[test]
 fn an_intermittent_failure_is_logged_once_and_then_summarized() {
     let mut tracker = Tracker::new();
-    let server_error = || Cause::Unwell("etcdserver: request timed out".into());
+    let server_error = || Cause::ServerError("etcdserver: request timed out".into());
     assert_eq!(tracker.log_action_for(0, &key("a"), server_error()), LogAction::Start);
     assert_eq!(tracker.record_success(1, &key("a")).len(), 1);
     for seconds in (20..300).step_by(20) {
@@ -111,11 +111,11 @@ fn a_denial_ends_an_outage_and_is_logged_if_it_lasts() {
 fn a_single_broken_connection_is_not_logged() {
     let mut tracker = Tracker::new();
     for seconds in [0, 60, 120] {
-        assert_eq!(tracker.log_action_for(seconds, &PODS, Cause::Broken), LogAction::DebugOnly);
+        assert_eq!(tracker.log_action_for(seconds, &PODS, Cause::ConnectionClosed), LogAction::DebugOnly);
         assert_eq!(tracker.record_success(seconds + 1, &PODS), []);
     }
-    assert_eq!(tracker.log_action_for(180, &PODS, Cause::Broken), LogAction::DebugOnly);
-    assert_eq!(tracker.log_action_for(181, &PODS, Cause::Broken), LogAction::Start);
+    assert_eq!(tracker.log_action_for(180, &PODS, Cause::ConnectionClosed), LogAction::DebugOnly);
+    assert_eq!(tracker.log_action_for(181, &PODS, Cause::ConnectionClosed), LogAction::Start);
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn an_outage_does_not_end_an_earlier_incident() {
 fn failures_of_concurrent_writes_count_as_one_attempt() {
     let mut tracker = Tracker::new();
     let now = tracker.begun;
-    let causes = [denied(), Cause::Overtaken, denied(), Cause::Overtaken];
+    let causes = [denied(), Cause::Conflict, denied(), Cause::Conflict];
     let report = tracker.failures.failed(&key("a"), &causes, now);
     assert_eq!(
         report.log_actions,

@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 use super::labels::{HintingLabels, OperationLabel, ResultLabel, StaticValue};
 use super::{Planned, SyncResult};
 use crate::api::Verb;
-use crate::controller::{Controller, ControllerId};
+use crate::controller::Controller;
 
 /// A histogram of endpoints per reconcile (a "sync" in metric names), with the buckets 2, 4, 8 and so on.
 fn count_histogram() -> Histogram {
@@ -51,11 +51,11 @@ enum SpecificMetrics {
 
 impl ControllerMetrics {
     /// Registers the metrics of a controller.
-    pub(super) fn of(registry: &mut Registry, controller: ControllerId) -> Self {
+    pub(super) fn of(registry: &mut Registry, controller: Controller) -> Self {
         let registry = registry.sub_registry_with_prefix(controller.names().metrics);
-        match controller.original() {
-            Some(Controller::Slices) => Self::slices(registry),
-            Some(Controller::Mirrors) => Self::mirrors(registry),
+        match controller {
+            Controller::Slices => Self::slices(registry),
+            Controller::Mirrors => Self::mirrors(registry),
             _ => Self::register(registry, "sync_duration_seconds"),
         }
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 
 use crate::cache::Hinting;
-use crate::controller::{Controller, ControllerId};
+use crate::controller::Controller;
 
 /// A label value from a fixed list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,13 +49,13 @@ pub(super) struct QueueLabel {
 
 impl QueueLabel {
     /// Labels a controller's queue with the name that upstream uses for the same queue.
-    pub(super) fn of(controller: impl Into<ControllerId>) -> Self {
+    pub(super) fn of(controller: Controller) -> Self {
         Self {
-            name: StaticValue(match controller.into() {
-                ControllerId::Original(Controller::Slices) => "endpoint_slice",
-                ControllerId::Original(Controller::Endpoints) => "endpoint",
-                ControllerId::Original(Controller::Mirrors) => "endpoint_slice_mirroring",
-                ControllerId::Original(Controller::Cidrs) => "ipaddresses",
+            name: StaticValue(match controller {
+                Controller::Slices => "endpoint_slice",
+                Controller::Endpoints => "endpoint",
+                Controller::Mirrors => "endpoint_slice_mirroring",
+                Controller::Cidrs => "ipaddresses",
                 // The other controllers have no upstream counterpart.
                 other => other.name(),
             }),

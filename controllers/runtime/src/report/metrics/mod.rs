@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
+use service_client::metrics::RequestMetrics;
 
 use crate::api::Verb;
 use crate::cache::Hinting;
-use crate::controller::{Controller, ControllerId};
-use crate::index::oddities::Oddities;
+use crate::controller::Controller;
+use crate::index::anomalies::Anomalies;
 use crate::index::sizes::Sizes;
 use crate::leadership::Leadership;
 use crate::text::Text;
@@ -29,38 +30,23 @@ use latency::Latency;
 use queue::QueueMetrics;
 use sizes::{ReadQueue, Source};
 
-pub use queue::Working;
-pub use service_client::metrics::{CONTENT_TYPE, RequestMetrics, exposition};
+pub use queue::ReconcileGuard;
 pub use watches::{LastLogged, WatchMetrics};
 
-/// Gives the metrics access to the caches and queues, which are read at each scrape.
+/// Gives the metrics access to the caches, which are read at each scrape.
 pub trait Measured: Send + Sync {
     /// The current sizes of the caches.
     fn sizes(&self) -> Sizes;
     /// Counts the selected pods that are not endpoints, and the Services whose slices and Endpoints disagree.
-    fn oddities(&self) -> Oddities;
+    fn anomalies(&self) -> Anomalies;
     /// Counts the Services whose endpoints are kept during a node disruption.
-    fn services_with_kept_endpoints(&self) -> usize {
-        0
-    }
-
+    fn services_with_kept_endpoints(&self) -> usize;
     /// The namespace and name of each Service that is down.
-    fn services_down(&self) -> Vec<(Text, Text)> {
-        Vec::new()
-    }
-
+    fn services_down(&self) -> Vec<(Text, Text)>;
     /// The number of silent Nodes.
-    fn silent_nodes(&self) -> usize {
-        0
-    }
-
+    fn silent_nodes(&self) -> usize;
     /// The number of Nodes that renew their Lease but did not accept their last check.
-    fn unprotected_nodes(&self) -> usize {
-        0
-    }
-
-    /// The number of keys that wait in a controller's queue, and the total number of keys that were ever added to it.
-    fn queue(&self, controller: Controller) -> (usize, u64);
+    fn unprotected_nodes(&self) -> usize;
 }
 
 /// The result of a reconcile.
@@ -117,7 +103,7 @@ pub struct Metrics(Arc<Families>);
 
 #[derive(Debug)]
 struct Families {
-    controllers: BTreeMap<ControllerId, ControllerMetrics>,
+    controllers: BTreeMap<Controller, ControllerMetrics>,
     queues: QueueMetrics,
     requests: RequestMetrics,
     watches: WatchMetrics,
@@ -137,7 +123,7 @@ impl Metrics {
     #[must_use]
     pub fn register(registry: &mut Registry) -> Self {
         let metrics = Families {
-            controllers: ControllerId::all().map(|id| (id, ControllerMetrics::of(registry, id))).collect(),
+            controllers: Controller::all().map(|id| (id, ControllerMetrics::of(registry, id))).collect(),
             queues: QueueMetrics::register(registry),
             requests: RequestMetrics::register(registry),
             watches: WatchMetrics::register(registry),
@@ -156,7 +142,7 @@ impl Metrics {
         Self(Arc::new(metrics))
     }
 
-    /// Sets the caches and queues whose sizes are read at each scrape.
+    /// Sets the caches whose sizes are read at each scrape.
     pub fn attach(&self, source: Weak<dyn Measured>) {
         self.0.source.attach(source);
     }
@@ -178,12 +164,12 @@ impl Metrics {
         &self.0.watches
     }
 
-    fn of(&self, controller: impl Into<ControllerId>) -> &ControllerMetrics {
-        &self.0.controllers[&controller.into()]
+    fn of(&self, controller: Controller) -> &ControllerMetrics {
+        &self.0.controllers[&controller]
     }
 
     /// Exports the depth of a work queue and the number of keys added to it. The export stops when `read` returns `None`.
-    pub(crate) fn attach_queue(&self, controller: ControllerId, read: ReadQueue) {
+    pub fn attach_queue(&self, controller: Controller, read: ReadQueue) {
         self.of(controller).export_zeros();
         self.0.queues.add(controller);
         self.0.source.attach_queue(controller, read);
@@ -191,21 +177,12 @@ impl Metrics {
 
     /// Records the start of a reconcile whose key spent `waited` in the queue. The reconcile counts as running until the returned guard is
     /// dropped.
-    pub fn begin(&self, controller: Controller, waited: Option<Duration>) -> Working {
-        self.reconcile_began(controller.into(), waited)
-    }
-
-    pub(crate) fn reconcile_began(&self, controller: ControllerId, waited: Option<Duration>) -> Working {
+    pub fn reconcile_began(&self, controller: Controller, waited: Option<Duration>) -> ReconcileGuard {
         self.0.queues.begin(controller, waited)
     }
 
-    /// Counts a reconcile that failed and will be retried.
-    pub fn retried(&self, controller: Controller) {
-        self.0.queues.count_retry(controller.into());
-    }
-
     /// Counts a reconcile in which a request failed. `is_rejected` is whether the API server rejected that request.
-    pub(crate) fn reconcile_failed(&self, controller: ControllerId, is_rejected: bool) {
+    pub fn reconcile_failed(&self, controller: Controller, is_rejected: bool) {
         self.0.queues.count_retry(controller);
         if is_rejected {
             self.0.queues.count_rejection(controller);
@@ -213,11 +190,7 @@ impl Metrics {
     }
 
     /// Records the result and the duration of a reconcile.
-    pub fn synced(&self, controller: Controller, result: SyncResult, seconds: f64) {
-        self.reconcile_ended(controller.into(), result, seconds);
-    }
-
-    pub(crate) fn reconcile_ended(&self, controller: ControllerId, result: SyncResult, seconds: f64) {
+    pub fn reconcile_ended(&self, controller: Controller, result: SyncResult, seconds: f64) {
         self.of(controller).record_sync(result, seconds);
     }
 
@@ -241,16 +214,12 @@ impl Metrics {
     }
 
     /// Counts a successful write.
-    pub fn wrote(&self, controller: Controller, verb: Verb) {
-        self.write_stored(controller.into(), verb);
-    }
-
-    pub(crate) fn write_stored(&self, controller: ControllerId, verb: Verb) {
+    pub fn write_stored(&self, controller: Controller, verb: Verb) {
         self.of(controller).count_write(verb);
     }
 
     /// Counts a reconcile that had to repair objects again, because another client keeps changing them.
-    pub fn repaired_again(&self, controller: ControllerId) {
+    pub fn repaired_again(&self, controller: Controller) {
         self.0.queues.count_repeated_repair(controller);
     }
 }

@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
 use super::labels::QueueLabel;
-use crate::controller::{Controller, ControllerId};
+use crate::controller::Controller;
 
 type FloatGauge = Gauge<f64, std::sync::atomic::AtomicU64>;
 
@@ -40,20 +40,20 @@ pub(super) struct QueueMetrics {
     retries: Family<QueueLabel, Counter>,
     rejections: Family<QueueLabel, Counter>,
     repairs: Family<QueueLabel, Counter>,
-    running: Arc<Mutex<BTreeMap<ControllerId, Arc<Mutex<Running>>>>>,
+    running: Arc<Mutex<BTreeMap<Controller, Arc<Mutex<Running>>>>>,
 }
 
 /// A guard for a reconcile. The reconcile counts as running until the guard is dropped.
 #[derive(Debug)]
 #[must_use = "the reconcile counts as running until this is dropped"]
-pub struct Working {
+pub struct ReconcileGuard {
     running: Arc<Mutex<Running>>,
     number: u64,
     work_duration: Family<QueueLabel, Histogram, fn() -> Histogram>,
     label: QueueLabel,
 }
 
-impl Drop for Working {
+impl Drop for ReconcileGuard {
     fn drop(&mut self) {
         if let Some(begun) = self.running.lock().begun.remove(&self.number) {
             self.work_duration.get_or_create(&self.label).observe(begun.elapsed().as_secs_f64());
@@ -81,8 +81,8 @@ impl QueueMetrics {
             "Duration of a reconcile in seconds",
             new.work_duration.clone(),
         );
-        for controller in Controller::ALL {
-            new.add(controller.into());
+        for controller in Controller::UPSTREAM {
+            new.add(controller);
         }
         registry.register("workqueue_retries", "Failed reconciles that were requeued", new.retries.clone());
         registry.register(
@@ -100,7 +100,7 @@ impl QueueMetrics {
     }
 
     /// Creates the series of a queue at zero, so that its first retry shows up as an increase in Prometheus.
-    pub(super) fn add(&self, controller: ControllerId) {
+    pub(super) fn add(&self, controller: Controller) {
         for family in [&self.retries, &self.rejections, &self.repairs] {
             drop(family.get_or_create(&QueueLabel::of(controller)));
         }
@@ -110,19 +110,19 @@ impl QueueMetrics {
         self.running.lock().entry(controller).or_default();
     }
 
-    pub(super) fn count_repeated_repair(&self, controller: ControllerId) {
+    pub(super) fn count_repeated_repair(&self, controller: Controller) {
         self.repairs.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
-    pub(super) fn count_retry(&self, controller: ControllerId) {
+    pub(super) fn count_retry(&self, controller: Controller) {
         self.retries.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
-    pub(super) fn count_rejection(&self, controller: ControllerId) {
+    pub(super) fn count_rejection(&self, controller: Controller) {
         self.rejections.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
-    pub(super) fn begin(&self, controller: ControllerId, waited: Option<Duration>) -> Working {
+    pub(super) fn begin(&self, controller: Controller, waited: Option<Duration>) -> ReconcileGuard {
         let label = QueueLabel::of(controller);
         if let Some(waited) = waited {
             self.waited.get_or_create(&label).observe(waited.as_secs_f64());
@@ -135,7 +135,7 @@ impl QueueMetrics {
             state.begun.insert(number, Instant::now());
             number
         };
-        Working { running, number, work_duration: self.work_duration.clone(), label }
+        ReconcileGuard { running, number, work_duration: self.work_duration.clone(), label }
     }
 }
 

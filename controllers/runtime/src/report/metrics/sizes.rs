@@ -14,21 +14,21 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use super::Measured;
 use super::labels::{LeaseLabel, QueueLabel, ReasonLabel, StaticValue, TrafficLabel};
 use crate::cache::Traffic;
-use crate::controller::{Controller, ControllerId};
-use crate::index::oddities::Oddities;
+use crate::controller::Controller;
+use crate::index::anomalies::Anomalies;
 use crate::index::sizes::{Sizes, Slices};
 use crate::leadership::Leadership;
 use crate::text::Text;
 use crate::verdict::LeftOut;
 
 /// Returns the depth of a work queue and how many keys were added to it, or `None` if the queue has been dropped.
-pub(crate) type ReadQueue = Box<dyn Fn() -> Option<(usize, u64)> + Send>;
+pub(super) type ReadQueue = Box<dyn Fn() -> Option<(usize, u64)> + Send>;
 
 /// Reads the caches, the queues and the state of the leader election at each scrape.
 #[derive(Clone, Default)]
 pub(super) struct Source {
     measured: Arc<OnceLock<Weak<dyn Measured>>>,
-    queues: Arc<Mutex<BTreeMap<ControllerId, ReadQueue>>>,
+    queues: Arc<Mutex<BTreeMap<Controller, ReadQueue>>>,
     lease: Arc<OnceLock<(String, Leadership)>>,
 }
 
@@ -43,7 +43,7 @@ impl Source {
         let _ = self.measured.set(measured);
     }
 
-    pub(super) fn attach_queue(&self, controller: ControllerId, read: ReadQueue) {
+    pub(super) fn attach_queue(&self, controller: Controller, read: ReadQueue) {
         self.queues.lock().insert(controller, read);
     }
 
@@ -67,8 +67,10 @@ impl Collector for Source {
         let measured = self.measured.get().and_then(Weak::upgrade);
         let mut depths: BTreeMap<_, _> =
             self.queues.lock().iter().filter_map(|(controller, read)| Some((*controller, read()?))).collect();
-        if let Some(measured) = &measured {
-            depths.extend(Controller::ALL.map(|controller| (controller.into(), measured.queue(controller))));
+        if measured.is_some() {
+            for controller in Controller::UPSTREAM {
+                depths.entry(controller).or_default();
+            }
         }
         encode_queues(&mut encoder, depths)?;
         let Some(measured) = measured else { return Ok(()) };
@@ -95,7 +97,7 @@ impl Collector for Source {
             measured.unprotected_nodes(),
         )?;
         encode_services_down(&mut encoder, &measured.services_down())?;
-        encode_oddities(&mut encoder, &measured.oddities())
+        encode_oddities(&mut encoder, &measured.anomalies())
     }
 }
 
@@ -150,7 +152,7 @@ fn encode_caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Res
 }
 
 #[allow(clippy::cast_possible_wrap)] // cache sizes are far below `i64::MAX`
-fn encode_oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt::Result {
+fn encode_oddities(encoder: &mut DescriptorEncoder<'_>, found: &Anomalies) -> fmt::Result {
     let by_reason: Family<ReasonLabel, Gauge> = Family::default();
     for (reason, pods) in LeftOut::OF_SLICES.into_iter().zip(found.left_out) {
         by_reason.get_or_create(&ReasonLabel { reason: StaticValue(reason.name()) }).set(pods as i64);
@@ -172,7 +174,7 @@ fn encode_oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt
 #[allow(clippy::cast_possible_wrap)] // queue depths are far below `i64::MAX`
 fn encode_queues(
     encoder: &mut DescriptorEncoder<'_>,
-    depths: BTreeMap<ControllerId, (usize, u64)>,
+    depths: BTreeMap<Controller, (usize, u64)>,
 ) -> fmt::Result {
     let depth: Family<QueueLabel, Gauge> = Family::default();
     let adds: Family<QueueLabel, Counter> = Family::default();

@@ -88,20 +88,12 @@ impl WatchMetrics {
     }
 
     /// Counts the start of a list request for this kind.
-    pub fn listed(&self, kind: ObjectKind) {
-        self.count_list(kind.resource());
-    }
-
-    pub(crate) fn count_list(&self, resource: &'static str) {
+    pub fn count_list(&self, resource: &'static str) {
         self.lists.get_or_create(&WatchLabel { kind: StaticValue(resource) }).inc();
     }
 
     /// Counts a failure of the watch of this kind.
-    pub fn failed(&self, kind: ObjectKind) {
-        self.count_error(kind.resource());
-    }
-
-    pub(crate) fn count_error(&self, resource: &'static str) {
+    pub fn count_error(&self, resource: &'static str) {
         self.errors.get_or_create(&WatchLabel { kind: StaticValue(resource) }).inc();
     }
 
@@ -128,11 +120,7 @@ impl WatchMetrics {
     }
 
     /// Counts an object of this kind that could not be decoded.
-    pub fn unreadable(&self, kind: ObjectKind) {
-        self.count_undecodable(kind.resource());
-    }
-
-    pub(crate) fn count_undecodable(&self, resource: &'static str) {
+    pub fn count_undecodable(&self, resource: &'static str) {
         self.unreadable.get_or_create(&WatchLabel { kind: StaticValue(resource) }).inc();
     }
 }

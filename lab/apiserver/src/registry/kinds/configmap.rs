@@ -13,7 +13,7 @@ const MAX_SIZE: usize = 1 << 20;
 
 /// The rules of ConfigMap.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ConfigMap;
+pub(crate) struct ConfigMap;
 
 impl Strategy for ConfigMap {
     fn validate_create(&self, obj: &Value) -> FieldErrors {

@@ -9,7 +9,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of Deployment.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Deployment;
+pub(crate) struct Deployment;
 
 /// The numeric fields of the status.
 const NUMERIC_STATUS_FIELDS: [&str; 7] = [

@@ -8,7 +8,7 @@ use crate::registry::strategy::{Findings, Strategy, Subresource};
 
 /// The rules of Endpoints.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Endpoints;
+pub(crate) struct Endpoints;
 
 impl Strategy for Endpoints {
     fn default(&self, obj: &mut Value) {

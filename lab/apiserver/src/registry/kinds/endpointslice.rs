@@ -8,7 +8,7 @@ use crate::registry::strategy::{Findings, Strategy, Subresource};
 
 /// The rules of EndpointSlice.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct EndpointSlice;
+pub(crate) struct EndpointSlice;
 
 impl Strategy for EndpointSlice {
     fn default(&self, obj: &mut Value) {

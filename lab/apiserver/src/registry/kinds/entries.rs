@@ -17,14 +17,14 @@ use super::{
     serviceaccount::ServiceAccount, servicecidr::ServiceCIDR, servicepool::ServicePool,
 };
 use crate::registry::resource_info::{
-    Representation, ResourceInfo, Review, Scope, SelectableField, Sub, Verb,
+    Representation, ResourceInfo, Review, Scope, SelectableField, SubresourceInfo, Verb,
 };
 use crate::registry::strategy::{Plain, Strategy, Subresource};
 use crate::registry::table::table_of;
 use crate::schema::{self, StoredKind};
 
 /// Returns all kinds. The index of an entry is its `ResourceId`.
-pub fn entries() -> Vec<ResourceInfo> {
+pub(crate) fn entries() -> Vec<ResourceInfo> {
     let mut entries = stored_kinds();
     entries.extend(reviews());
     entries.extend(GENERIC_KINDS.iter().map(|(kind, singular)| generic(kind, singular)));
@@ -37,7 +37,7 @@ pub(crate) fn documented() -> Vec<ResourceInfo> {
     let strategy = Generic { namespaced: false, has_status: true };
     let pool = project_group.kind("LoadBalancerPool", "loadbalancerpools", "loadbalancerpool", strategy);
     let mut entries = entries();
-    entries.push(pool.cluster_scoped().subresources(&[Sub::STATUS]));
+    entries.push(pool.cluster_scoped().subresources(&[SubresourceInfo::STATUS]));
     entries
 }
 
@@ -53,12 +53,13 @@ fn generic(stored: &StoredKind, singular: &'static str) -> ResourceInfo {
     let info = Group { group, version }
         .kind(kind, resource, singular, Generic { namespaced, has_status })
         .with_short_names(short_names)
-        .subresources(if has_status { &[Sub::STATUS] } else { &[] });
+        .subresources(if has_status { &[SubresourceInfo::STATUS] } else { &[] });
     let info = if namespaced { info } else { info.cluster_scoped() };
     match kind {
-        "StatefulSet" => {
-            info.with_strategy(PodOwner::StatefulSet).in_category_all().subresources(&[SCALE, Sub::STATUS])
-        }
+        "StatefulSet" => info
+            .with_strategy(PodOwner::StatefulSet)
+            .in_category_all()
+            .subresources(&[SCALE, SubresourceInfo::STATUS]),
         "DaemonSet" => info.with_strategy(PodOwner::DaemonSet).in_category_all(),
         "Job" => info.with_strategy(PodOwner::Job).in_category_all(),
         "CronJob" | "HorizontalPodAutoscaler" | "ReplicationController" => info.in_category_all(),
@@ -111,34 +112,34 @@ fn stored_kinds() -> Vec<ResourceInfo> {
             .with_short_names(&["ns"])
             .cluster_scoped()
             .verbs(Verb::NO_DELETE_COLLECTION)
-            .subresources(&[FINALIZE, Sub::STATUS])
+            .subresources(&[FINALIZE, SubresourceInfo::STATUS])
             .fields(NAMESPACE_FIELDS),
         core.kind("Node", "nodes", "node", Node)
             .with_short_names(&["no"])
             .cluster_scoped()
-            .subresources(&[Sub::STATUS])
+            .subresources(&[SubresourceInfo::STATUS])
             .fields(NODE_FIELDS),
         core.kind("Pod", "pods", "pod", Pod)
             .with_short_names(&["po"])
             .in_category_all()
-            .subresources(&[BINDING, EPHEMERAL, EVICTION, RESIZE, Sub::STATUS])
+            .subresources(&[BINDING, EPHEMERAL, EVICTION, RESIZE, SubresourceInfo::STATUS])
             .fields(POD_FIELDS),
         core.kind("Secret", "secrets", "secret", Secret).fields(SECRET_FIELDS),
         core.kind("Service", "services", "service", Service)
             .with_short_names(&["svc"])
             .in_category_all()
-            .subresources(&[Sub::STATUS])
+            .subresources(&[SubresourceInfo::STATUS])
             .fields(SERVICE_FIELDS),
         core.kind("ServiceAccount", "serviceaccounts", "serviceaccount", ServiceAccount)
             .with_short_names(&["sa"]),
         apps.kind("Deployment", "deployments", "deployment", Deployment)
             .with_short_names(&["deploy"])
             .in_category_all()
-            .subresources(&[SCALE, Sub::STATUS]),
+            .subresources(&[SCALE, SubresourceInfo::STATUS]),
         apps.kind("ReplicaSet", "replicasets", "replicaset", ReplicaSet)
             .with_short_names(&["rs"])
             .in_category_all()
-            .subresources(&[SCALE, Sub::STATUS])
+            .subresources(&[SCALE, SubresourceInfo::STATUS])
             .fields(REPLICA_SET_FIELDS),
         Group { group: "coordination.k8s.io", version: "v1" }.kind("Lease", "leases", "lease", Lease),
         Group { group: "discovery.k8s.io", version: "v1" }.kind(
@@ -158,7 +159,7 @@ fn stored_kinds() -> Vec<ResourceInfo> {
         networking
             .kind("ServiceCIDR", "servicecidrs", "servicecidr", ServiceCIDR)
             .cluster_scoped()
-            .subresources(&[Sub::STATUS]),
+            .subresources(&[SubresourceInfo::STATUS]),
         project_group
             .kind("NodePort", "nodeports", "nodeport", NodePort)
             .with_short_names(&["np"])
@@ -167,12 +168,12 @@ fn stored_kinds() -> Vec<ResourceInfo> {
             .kind("NodePortRange", "nodeportranges", "nodeportrange", NodePortRange)
             .with_short_names(&["npr"])
             .cluster_scoped()
-            .subresources(&[Sub::STATUS]),
+            .subresources(&[SubresourceInfo::STATUS]),
         project_group
             .kind("ServicePool", "servicepools", "servicepool", ServicePool)
             .with_short_names(&["spool"])
             .cluster_scoped()
-            .subresources(&[Sub::STATUS]),
+            .subresources(&[SubresourceInfo::STATUS]),
     ]
 }
 
@@ -231,7 +232,7 @@ impl ResourceInfo {
         Self { verbs, ..self }
     }
 
-    fn subresources(self, subresources: &'static [Sub]) -> Self {
+    fn subresources(self, subresources: &'static [SubresourceInfo]) -> Self {
         Self { subresources, ..self }
     }
 
@@ -249,33 +250,43 @@ impl ResourceInfo {
     }
 }
 
-const BINDING: Sub = Sub {
+const BINDING: SubresourceInfo = SubresourceInfo {
     name: "binding",
     part: Subresource::Binding,
     kind: Some(("", "v1", "Binding")),
     verbs: &[Verb::Create],
     form: None,
 };
-const FINALIZE: Sub =
-    Sub { name: "finalize", part: Subresource::Finalize, kind: None, verbs: &[Verb::Update], form: None };
+const FINALIZE: SubresourceInfo = SubresourceInfo {
+    name: "finalize",
+    part: Subresource::Finalize,
+    kind: None,
+    verbs: &[Verb::Update],
+    form: None,
+};
 const GET_PATCH_UPDATE: &[Verb] = &[Verb::Get, Verb::Patch, Verb::Update];
-const EPHEMERAL: Sub = Sub {
+const EPHEMERAL: SubresourceInfo = SubresourceInfo {
     name: "ephemeralcontainers",
     part: Subresource::EphemeralContainers,
     kind: None,
     verbs: GET_PATCH_UPDATE,
     form: None,
 };
-const EVICTION: Sub = Sub {
+const EVICTION: SubresourceInfo = SubresourceInfo {
     name: "eviction",
     part: Subresource::Eviction,
     kind: Some(("policy", "v1", "Eviction")),
     verbs: &[Verb::Create],
     form: None,
 };
-const RESIZE: Sub =
-    Sub { name: "resize", part: Subresource::Resize, kind: None, verbs: GET_PATCH_UPDATE, form: None };
-const SCALE: Sub = Sub {
+const RESIZE: SubresourceInfo = SubresourceInfo {
+    name: "resize",
+    part: Subresource::Resize,
+    kind: None,
+    verbs: GET_PATCH_UPDATE,
+    form: None,
+};
+const SCALE: SubresourceInfo = SubresourceInfo {
     name: "scale",
     part: Subresource::Scale,
     kind: Some(("autoscaling", "v1", "Scale")),

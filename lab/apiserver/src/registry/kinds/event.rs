@@ -26,7 +26,7 @@ const EVENTS: &str = "events.k8s.io/v1";
 
 /// The rules of Event in both APIs. Objects are passed in their stored form.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Event;
+pub(crate) struct Event;
 
 impl Strategy for Event {
     fn validate_create(&self, obj: &Value) -> FieldErrors {
@@ -42,7 +42,7 @@ impl Strategy for Event {
     }
 
     /// Applies the stricter rules of events.k8s.io/v1. `live` is the stored Event, if any.
-    fn view_faults(&self, obj: &Value, live: Option<&Value>) -> FieldErrors {
+    fn view_errors(&self, obj: &Value, live: Option<&Value>) -> FieldErrors {
         match live {
             None => event_rules::create_errors(obj),
             Some(live) => event_rules::update_errors(obj, live),
@@ -55,12 +55,12 @@ impl Strategy for Event {
 }
 
 /// Converts a stored Event to events.k8s.io/v1.
-pub fn to_events_v1(core: Value) -> Value {
+pub(crate) fn to_events_v1(core: Value) -> Value {
     renamed(core, EVENTS, |field| RENAMED.iter().find(|(core, _)| *core == field).map(|(_, events)| *events))
 }
 
 /// Converts an events.k8s.io/v1 Event to its stored form.
-pub fn from_events_v1(event: Value) -> Value {
+pub(crate) fn from_events_v1(event: Value) -> Value {
     renamed(event, CORE, |field| RENAMED.iter().find(|(_, events)| *events == field).map(|(core, _)| *core))
 }
 

@@ -27,7 +27,7 @@ pub(crate) const MANAGER: &str = "ipallocator.k8s.io";
 
 /// The rules of IPAddress.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct IPAddress;
+pub(crate) struct IPAddress;
 
 impl Strategy for IPAddress {
     fn default(&self, obj: &mut Value) {

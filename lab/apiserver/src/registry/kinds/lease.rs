@@ -9,7 +9,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of Lease.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Lease;
+pub(crate) struct Lease;
 
 impl Strategy for Lease {
     fn validate_create(&self, obj: &Value) -> FieldErrors {

@@ -2,36 +2,36 @@
 //!
 //! These modules write only through the transaction that is passed to them.
 
-pub mod configmap;
+pub(crate) mod configmap;
 pub(super) mod crd;
 mod deferred;
-pub mod deployment;
-pub mod endpoints;
-pub mod endpointslice;
+pub(crate) mod deployment;
+pub(crate) mod endpoints;
+pub(crate) mod endpointslice;
 mod entries;
-pub mod event;
+pub(crate) mod event;
 mod event_rules;
 mod fields;
 pub(super) mod generic;
-pub mod ipaddress;
-pub mod lease;
+pub(crate) mod ipaddress;
+pub(crate) mod lease;
 mod loadbalancerpool;
 mod meta;
-pub mod namespace;
-pub mod node;
-pub mod nodeport;
+pub(crate) mod namespace;
+pub(crate) mod node;
+pub(crate) mod nodeport;
 pub mod nodeportrange;
 mod own;
-pub mod pod;
+pub(crate) mod pod;
 mod pod_owner;
 mod pod_parts;
 mod pod_spec;
 mod pod_status;
 mod pod_validate;
 mod pod_warnings;
-pub mod replicaset;
-pub mod secret;
-pub mod service;
+pub(crate) mod replicaset;
+pub(crate) mod secret;
+pub(crate) mod service;
 #[cfg(test)]
 mod service_histories;
 mod service_log;
@@ -39,13 +39,12 @@ mod service_size;
 pub(crate) mod service_takeover;
 #[cfg(test)]
 mod service_tests;
-pub mod serviceaccount;
-pub mod servicecidr;
-pub mod servicepool;
+pub(crate) mod serviceaccount;
+pub(crate) mod servicecidr;
+pub(crate) mod servicepool;
 pub(super) mod topology;
 mod typed;
 pub mod workload;
 
 pub(crate) use entries::documented;
-pub use entries::entries;
-pub use event::{from_events_v1, to_events_v1};
+pub(crate) use entries::entries;

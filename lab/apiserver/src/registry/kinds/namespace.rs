@@ -11,7 +11,7 @@ use crate::registry::error::ApiError;
 use crate::registry::strategy::{Strategy, Subresource};
 
 /// The finalizer in `spec` that the namespace controller removes last.
-pub const FINALIZER: &str = "kubernetes";
+pub(crate) const FINALIZER: &str = "kubernetes";
 /// The label that carries a namespace's own name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// Namespaces that cannot be deleted.
@@ -19,7 +19,7 @@ const UNDELETABLE: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 /// The rules of Namespace.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Namespace;
+pub(crate) struct Namespace;
 
 impl Strategy for Namespace {
     fn default(&self, obj: &mut Value) {
@@ -87,7 +87,7 @@ impl Strategy for Namespace {
         Vec::new()
     }
 
-    fn refuse_delete(&self, obj: &Value) -> Option<ApiError> {
+    fn reject_delete(&self, obj: &Value) -> Option<ApiError> {
         let name = text(obj, "/metadata/name");
         UNDELETABLE
             .contains(&name)
@@ -203,8 +203,8 @@ mod tests {
     #[test]
     fn system_namespaces_cannot_be_deleted() {
         let named = |name: &str| json!({"metadata": {"name": name}});
-        assert!(Namespace.refuse_delete(&named("shop")).is_none());
-        let error = Namespace.refuse_delete(&named("default")).unwrap();
+        assert!(Namespace.reject_delete(&named("shop")).is_none());
+        let error = Namespace.reject_delete(&named("default")).unwrap();
         assert_eq!(
             error.to_string(),
             "namespaces \"default\" is forbidden: this namespace may not be deleted"

@@ -15,7 +15,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of Node. Unlike most kinds, a Node may be created with a status.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Node;
+pub(crate) struct Node;
 
 impl Strategy for Node {
     fn default(&self, obj: &mut Value) {

@@ -17,7 +17,7 @@ pub(crate) const RESOURCE: &str = "nodeports";
 
 /// The rules of NodePort.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NodePort;
+pub(crate) struct NodePort;
 
 impl Strategy for NodePort {
     fn default(&self, obj: &mut Value) {

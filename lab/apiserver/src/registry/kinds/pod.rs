@@ -15,7 +15,7 @@ use super::meta;
 use super::pod_parts;
 use super::pod_spec::{default_pod_spec, qos_class};
 use super::pod_status;
-use super::pod_validate::{self, SpecOf};
+use super::pod_validate::{self, SpecOwner};
 use super::pod_warnings::spec_warnings;
 use super::topology;
 use crate::pod_annotations;
@@ -25,7 +25,7 @@ use crate::registry::strategy::{Context, Strategy, Subresource};
 
 /// The rules of Pod.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Pod;
+pub(crate) struct Pod;
 
 impl Strategy for Pod {
     fn default(&self, obj: &mut Value) {
@@ -198,7 +198,7 @@ fn sync_addresses(pod: &mut Value, single: &str, plural: &str) {
 fn spec_errors(pod: &Value) -> FieldErrors {
     let path = Path::root("spec");
     let mut field_errors =
-        pod_validate::spec_errors(pod.get("spec").unwrap_or(&Value::Null), &path, SpecOf::Pod);
+        pod_validate::spec_errors(pod.get("spec").unwrap_or(&Value::Null), &path, SpecOwner::Pod);
     if !list(pod, "/spec/ephemeralContainers").is_empty() {
         field_errors.push(errors::forbidden(path.child("ephemeralContainers"), "cannot be set on create"));
     }
@@ -220,7 +220,7 @@ fn spec_update_errors(new: &Value, old: &Value) -> FieldErrors {
         return FieldErrors::new();
     }
     let path = Path::root("spec");
-    let mut field_errors = pod_validate::spec_errors(spec, &path, SpecOf::Pod);
+    let mut field_errors = pod_validate::spec_errors(spec, &path, SpecOwner::Pod);
     for containers in ["containers", "initContainers"] {
         let pointer = format!("/{containers}");
         if list(spec, &pointer).len() != list(before, &pointer).len() {

@@ -14,7 +14,7 @@ use super::fields::{list, text};
 
 /// The kind of object that contains a pod spec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SpecOf {
+pub(super) enum SpecOwner {
     /// A pod.
     Pod,
     /// A pod template, which may lack fields that are set when its pods are created.
@@ -22,7 +22,7 @@ pub(super) enum SpecOf {
 }
 
 /// Validates the spec at `path`.
-pub(super) fn spec_errors(spec: &Value, path: &Path, spec_of: SpecOf) -> FieldErrors {
+pub(super) fn spec_errors(spec: &Value, path: &Path, spec_of: SpecOwner) -> FieldErrors {
     let mut field_errors = FieldErrors::new();
     let volumes = volume_names(spec, path, &mut field_errors);
     container_errors(spec, path, &volumes, &mut field_errors);
@@ -62,7 +62,7 @@ pub(super) fn spec_errors(spec: &Value, path: &Path, spec_of: SpecOf) -> FieldEr
         names::dns_subdomain,
         &mut field_errors,
     );
-    if spec_of == SpecOf::Pod {
+    if spec_of == SpecOwner::Pod {
         image_errors(spec, path, &mut field_errors);
     }
     field_errors
@@ -312,11 +312,11 @@ fn host_port_conflicts(containers: &[Value], path: &Path, first: usize, field_er
 }
 
 /// With `hostNetwork`, a host port must equal its container port.
-fn host_port_errors(spec: &Value, path: &Path, spec_of: SpecOf, field_errors: &mut FieldErrors) {
+fn host_port_errors(spec: &Value, path: &Path, spec_of: SpecOwner, field_errors: &mut FieldErrors) {
     for (index, container) in list(spec, "/containers").iter().enumerate() {
         for (port_index, port) in list(container, "/ports").iter().enumerate() {
             let (host, container_port) = (number(port, "hostPort"), number(port, "containerPort"));
-            if (spec_of == SpecOf::Pod || host != 0) && host != container_port {
+            if (spec_of == SpecOwner::Pod || host != 0) && host != container_port {
                 let path =
                     path.child("containers").index(index).child("ports").index(port_index).child("hostPort");
                 let detail = "must match `containerPort` when `hostNetwork` is true";
@@ -428,7 +428,7 @@ mod tests {
     use super::super::pod_spec::default_pod_spec;
     use super::*;
 
-    fn messages_for(change: &Value, spec_of: SpecOf) -> Vec<String> {
+    fn messages_for(change: &Value, spec_of: SpecOwner) -> Vec<String> {
         let mut spec = json!({"containers": [{"name": "c", "image": "i"}]});
         for (field, value) in change.as_object().unwrap() {
             spec[field] = value.clone();
@@ -492,7 +492,7 @@ mod tests {
         &["spec.containers[0].ports[0].hostPort: Invalid value: 81: must match `containerPort` when `hostNetwork` is true"])]
     #[case(json!({"activeDeadlineSeconds": 0}), &["spec.activeDeadlineSeconds: Invalid value: 0"])]
     fn invalid_pod_specs_are_rejected(#[case] change: Value, #[case] expected: &[&str]) {
-        let found = messages_for(&change, SpecOf::Pod);
+        let found = messages_for(&change, SpecOwner::Pod);
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with(expected), "{found}\n{expected}");
@@ -504,6 +504,6 @@ mod tests {
         let change = json!({
             "hostNetwork": true, "containers": [{"name": "c", "image": " i", "ports": [{"containerPort": 80}]}],
         });
-        assert_eq!(messages_for(&change, SpecOf::Template), Vec::<String>::new());
+        assert_eq!(messages_for(&change, SpecOwner::Template), Vec::<String>::new());
     }
 }

@@ -9,7 +9,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of ReplicaSet.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ReplicaSet;
+pub(crate) struct ReplicaSet;
 
 /// The numeric fields of the status.
 const NUMERIC_STATUS_FIELDS: [&str; 5] =

@@ -20,7 +20,7 @@ const REDACTED: &str = "<secret contents redacted>";
 
 /// The rules of Secret.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Secret;
+pub(crate) struct Secret;
 
 impl Strategy for Secret {
     fn default(&self, obj: &mut Value) {

@@ -21,7 +21,7 @@ use service_api::{crds, service, status};
 use super::fields::text;
 use super::{deferred, ipaddress, nodeport, service_log, service_size, typed};
 use crate::registry::Tx;
-use crate::registry::attempts::{Exhausted, ExplicitValues, TrackingSource};
+use crate::registry::attempts::ExplicitValues;
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::{Allocation, ServiceIndex, now};
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
@@ -31,7 +31,7 @@ type Released = BTreeSet<pools::Value>;
 
 /// The rules of Service.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Service;
+pub(crate) struct Service;
 
 impl Strategy for Service {
     fn default(&self, obj: &mut Value) {
@@ -43,7 +43,7 @@ impl Strategy for Service {
     }
 
     /// Checks the size limits before the transaction begins.
-    fn faults_at_sight(&self, obj: &Value) -> FieldErrors {
+    fn early_errors(&self, obj: &Value) -> FieldErrors {
         service_size::validate(obj)
     }
 
@@ -202,10 +202,10 @@ fn allocate(
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
     let (explicit, start_time) = (ExplicitValues::of(new, None), Instant::now());
-    let mut source = TrackingSource::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng));
+    let mut source = Chooser::new(&services.live.pools, new, &labels, now(), &mut rng);
     let planned = services.live.ledger.plan_create_from(new, &mut source, options);
     if !exists {
-        record_metrics(services, &explicit, &planned, source.exhausted(), start_time, ctx);
+        record_metrics(services, &explicit, &planned, start_time, ctx);
     }
     let plan = planned.map_err(|error| {
         if exists {
@@ -239,11 +239,9 @@ fn reallocate(
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
     let (explicit, start_time) = (ExplicitValues::of(new, Some(old)), Instant::now());
-    let mut source = TrackingSource::new(
-        Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old)),
-    );
+    let mut source = Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old));
     let planned = services.live.ledger.plan_update_from(old, new, &mut source, PlanOptions::default());
-    record_metrics(services, &explicit, &planned, source.exhausted(), start_time, ctx);
+    record_metrics(services, &explicit, &planned, start_time, ctx);
     let plan = planned.map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
     let mut released = stage_addresses(&plan, tx, ctx)?;
     released.extend(stage_ports(Some(old), Some(new), tx, ctx)?);
@@ -275,7 +273,6 @@ fn record_metrics(
     services: &ServiceIndex,
     explicit: &ExplicitValues,
     planned: &Result<Plan, PlanError>,
-    exhausted: Option<Exhausted>,
     start_time: Instant,
     ctx: &Context<'_>,
 ) {
@@ -283,7 +280,7 @@ fn record_metrics(
     match planned {
         _ if ctx.dry_run => {}
         Ok(plan) => services.attempts.count_success(ledger, explicit, plan, start_time.elapsed()),
-        Err(_) => services.attempts.count_failure(ledger, explicit, exhausted),
+        Err(error) => services.attempts.count_failure(ledger, explicit, error),
     }
 }
 
@@ -485,7 +482,7 @@ fn delete_endpoints(old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(
 fn rejection(name: &str, error: PlanError, validate: impl FnOnce() -> FieldErrors) -> ApiError {
     match error {
         PlanError::Invalid(field_errors) => status::invalid("", "Service", name, field_errors).into(),
-        PlanError::Internal(text) => {
+        PlanError::Internal { message: text, .. } => {
             let field_errors = deferred::ignore_missing_values(validate());
             if field_errors.is_empty() {
                 ApiError::internal(&text)

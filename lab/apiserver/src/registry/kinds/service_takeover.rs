@@ -62,7 +62,7 @@ pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'
     let (tracker, mut rng) = (&tx.index().services.live, rand::rng());
     let mut chooser = Chooser::new(&tracker.pools, &old, &labels, now(), &mut rng);
     let planned = tracker.ledger.plan_missing(&mut new, &PriorAllocations::default(), &mut chooser);
-    if let Err(PlanError::Internal(error)) = planned {
+    if let Err(PlanError::Internal { message: error, .. }) = planned {
         tracing::warn!(
             namespace = &*stored.namespace,
             service = &*stored.name,

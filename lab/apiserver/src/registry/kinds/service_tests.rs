@@ -207,7 +207,7 @@ fn a_duplicate_name_is_a_conflict_even_in_a_full_range() {
     );
     for spec in [json!({}), json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30123}]})] {
         let duplicate = lab.create("", "services", service("a1", spec)).unwrap_err();
-        assert_eq!((duplicate.code(), duplicate.reason()), (409, "AlreadyExists"));
+        assert_eq!((duplicate.code(), duplicate.status.reason.as_deref()), (409, Some("AlreadyExists")));
     }
     assert_eq!(lab.revision(), before);
     assert_eq!(usage(&lab).allocated_ports, 0);

@@ -9,7 +9,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of ServiceAccount.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ServiceAccount;
+pub(crate) struct ServiceAccount;
 
 impl Strategy for ServiceAccount {
     fn validate_create(&self, obj: &Value) -> FieldErrors {

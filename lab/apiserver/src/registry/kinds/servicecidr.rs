@@ -10,7 +10,7 @@ use crate::registry::strategy::{Findings, Strategy, Subresource};
 
 /// The rules of ServiceCIDR.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ServiceCIDR;
+pub(crate) struct ServiceCIDR;
 
 impl Strategy for ServiceCIDR {
     fn default(&self, obj: &mut Value) {

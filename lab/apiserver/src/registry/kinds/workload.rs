@@ -10,7 +10,7 @@ use service_api::names::{label_value, qualified_name};
 use super::fields::{default_fields, is_unset, list, object_at, text};
 use super::meta;
 use super::pod_spec::default_pod_spec;
-use super::pod_validate::{self, SpecOf};
+use super::pod_validate::{self, SpecOwner};
 use super::pod_warnings::spec_warnings;
 use crate::pod_annotations;
 use crate::registry::strategy::Subresource;
@@ -187,7 +187,7 @@ fn template_errors(obj: &Value, selector: Option<&Value>, path: &Path, field_err
     field_errors.extend(validate_annotations(texts("annotations").as_ref(), &path.child("annotations")));
     let spec = template.get("spec").unwrap_or(&Value::Null);
     let path = path.child("spec");
-    field_errors.extend(pod_validate::spec_errors(spec, &path, SpecOf::Template));
+    field_errors.extend(pod_validate::spec_errors(spec, &path, SpecOwner::Template));
     if !list(spec, "/ephemeralContainers").is_empty() {
         let detail = "ephemeral containers not allowed in pod template";
         field_errors.push(errors::forbidden(path.child("ephemeralContainers"), detail));
@@ -267,7 +267,7 @@ pub fn matches(selector: &Value, labels: Option<&Value>) -> bool {
 }
 
 /// The `autoscaling/v1` Scale of a Deployment or ReplicaSet.
-pub fn scale_of(obj: &Value) -> Value {
+pub(crate) fn scale_of(obj: &Value) -> Value {
     let meta = |field: &str| obj.pointer(&format!("/metadata/{field}")).cloned().unwrap_or_default();
     let replicas =
         |part: &str| obj.pointer(&format!("/{part}/replicas")).and_then(Value::as_i64).unwrap_or_default();
@@ -291,7 +291,7 @@ pub fn scale_of(obj: &Value) -> Value {
 }
 
 /// Copies the replica count and the resource version from a Scale to the scaled object.
-pub fn apply_scale(obj: &mut Value, scale: &Value) {
+pub(crate) fn apply_scale(obj: &mut Value, scale: &Value) {
     let replicas = scale.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or_default();
     if let Some(spec) = object_at(obj, &["spec"]) {
         spec.insert("replicas".to_owned(), json!(replicas));

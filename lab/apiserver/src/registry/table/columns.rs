@@ -6,18 +6,18 @@ use serde::Serialize;
 
 /// One entry of `columnDefinitions`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Column {
+pub(crate) struct Column {
     /// The heading.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// OpenAPI type.
     #[serde(rename = "type")]
-    pub kind: &'static str,
+    pub(crate) kind: &'static str,
     /// OpenAPI format; `name` marks the primary identifier.
-    pub format: &'static str,
+    pub(crate) format: &'static str,
     /// The description of the column.
-    pub description: String,
+    pub(crate) description: String,
     /// 0: always shown; 1: only with `-o wide`.
-    pub priority: i32,
+    pub(crate) priority: i32,
 }
 
 impl Column {

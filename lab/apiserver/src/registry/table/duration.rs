@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 /// Returns the time from `then` (RFC 3339) to `now`, or `<unknown>` if `then` is missing or invalid.
-pub fn since(then: Option<&str>, now: Timestamp) -> String {
+pub(crate) fn since(then: Option<&str>, now: Timestamp) -> String {
     match then.and_then(|t| t.parse::<Timestamp>().ok()) {
         Some(then) => human(now.as_second() - then.as_second()),
         None => "<unknown>".into(),
@@ -11,7 +11,7 @@ pub fn since(then: Option<&str>, now: Timestamp) -> String {
 }
 
 /// Formats a number of seconds with at most two units. Longer durations are less precise.
-pub fn human(seconds: i64) -> String {
+pub(crate) fn human(seconds: i64) -> String {
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     let (days, years) = (hours / 24, hours / (24 * 365));
     match seconds {

@@ -14,18 +14,18 @@ mod workload;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-pub use columns::Column;
-pub use duration::{human, since};
-pub use text::text as text_table;
-pub use workload::selector;
+pub(crate) use columns::Column;
+pub(crate) use duration::since;
+pub use text::text_table;
+pub(crate) use workload::selector;
 
 /// One object in a table.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Row {
+pub(crate) struct Row {
     /// One cell for each column. As in kube-apiserver, IPAddress rows have one extra cell.
-    pub cells: Vec<Value>,
+    pub(crate) cells: Vec<Value>,
     /// The conditions of the row. Only the row of a completed pod has any. An empty list is omitted from the response.
-    pub conditions: Vec<Value>,
+    pub(crate) conditions: Vec<Value>,
 }
 
 impl Row {
@@ -35,15 +35,15 @@ impl Row {
 }
 
 /// The printer of one kind, which defines the columns and computes the rows.
-pub struct Table {
+pub(crate) struct Table {
     /// The columns, in order.
-    pub columns: fn() -> &'static [Column],
+    pub(crate) columns: fn() -> &'static [Column],
     /// Computes the row of an object at the given time.
-    pub row: fn(&Value, Timestamp) -> Row,
+    pub(crate) row: fn(&Value, Timestamp) -> Row,
 }
 
 /// Returns the printer of a kind. A kind without its own printer gets a printer that shows the name and the creation time.
-pub fn table_of(kind: &str) -> &'static Table {
+pub(crate) fn table_of(kind: &str) -> &'static Table {
     match kind {
         "Service" => &network::SERVICE,
         "Endpoints" => &network::ENDPOINTS,

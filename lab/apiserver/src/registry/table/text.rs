@@ -7,7 +7,7 @@ use super::table_of;
 
 /// Returns the text that `kubectl get` prints for these objects, including the header and the final line break. `wide` adds the
 /// columns of `-o wide`. The text is empty if there are no objects.
-pub fn text(kind: &str, objects: &[Value], wide: bool, now: Timestamp) -> String {
+pub fn text_table(kind: &str, objects: &[Value], wide: bool, now: Timestamp) -> String {
     if objects.is_empty() {
         return String::new();
     }
@@ -66,11 +66,11 @@ mod tests {
         };
         let objects = [service("hello", "10.105.101.118"), service("hello-headless", "None")];
         assert_eq!(
-            text("Service", &objects, false, Timestamp::UNIX_EPOCH),
+            text_table("Service", &objects, false, Timestamp::UNIX_EPOCH),
             "NAME             TYPE        CLUSTER-IP       EXTERNAL-IP   PORT(S)   AGE\n\
              hello            ClusterIP   10.105.101.118   <none>        80/TCP    5s\n\
              hello-headless   ClusterIP   None             <none>        80/TCP    5s\n"
         );
-        assert_eq!(text("Service", &[], false, Timestamp::UNIX_EPOCH), "");
+        assert_eq!(text_table("Service", &[], false, Timestamp::UNIX_EPOCH), "");
     }
 }

@@ -11,13 +11,13 @@ use crate::registry::kinds::topology;
 use crate::registry::object::{self, is_deleting, meta};
 use crate::registry::options::WriteOptions;
 
-use super::{Answer, Api, WriteOutcome};
+use super::{Api, ResponseBody, WriteOutcome};
 
 /// Assigns the pod to the node that a `Binding` names.
 ///
 /// # Errors
 /// 404 when there is no such pod, 409 when the pod is already bound or is being deleted, and 422 for a binding without a target.
-pub fn bind(
+pub(crate) fn bind(
     api: &Api,
     target: &Target,
     binding: &Value,
@@ -74,7 +74,7 @@ pub fn bind(
         let mut success = status::success(status::removed("", "", "", ""));
         success.details = None;
         success.code = Some(201);
-        Ok(WriteOutcome::created(Answer::Status(Box::new(success)), Vec::new()))
+        Ok(WriteOutcome::created(ResponseBody::Status(Box::new(success)), Vec::new()))
     })
 }
 

@@ -16,27 +16,27 @@ use crate::registry::{Target, Tx};
 use crate::store::Stored;
 
 use super::create::{Draft, create_in, match_namespace};
-use super::{Answer, Api, WriteOutcome, owners, warned};
+use super::{Api, ResponseBody, WriteOutcome, owners, warned};
 
 /// The object that the client wants to store.
-pub struct Computed {
+pub(crate) struct Computed {
     /// The new object: decoded and defaulted.
-    pub object: Value,
+    pub(crate) object: Value,
     /// Texts for `Warning` headers.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// Whether `managedFields` is already up to date, as it is after a server-side apply.
-    pub tracked: bool,
+    pub(crate) tracked: bool,
 }
 
 /// Options that control an update.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Rules<'a> {
+pub(crate) struct Rules<'a> {
     /// Whether to create the object if it does not exist.
-    pub create: bool,
+    pub(crate) create: bool,
     /// The uid that the object must have.
-    pub uid: Option<&'a str>,
+    pub(crate) uid: Option<&'a str>,
     /// Whether the new object is the result of a patch.
-    pub patch: bool,
+    pub(crate) patch: bool,
 }
 
 /// Replaces an object with the result of `compute`, in one transaction. `compute` gets `None` if the object does not exist.
@@ -44,7 +44,7 @@ pub struct Rules<'a> {
 /// # Errors
 /// 404 if the object does not exist and may not be created, 409 if the client's version is outdated, 400 if the name differs, 422
 /// if the object is invalid, and any error of `compute`.
-pub fn change(
+pub(crate) fn change(
     api: &Api,
     target: &Target,
     options: &WriteOptions,
@@ -70,7 +70,7 @@ const MAX_UPDATE_ATTEMPTS: usize = 5;
 ///
 /// # Errors
 /// The same errors as [`change`], and 409 if every attempt conflicts with another write.
-pub fn change_apart(
+pub(crate) fn change_optimistically(
     api: &Api,
     target: &Target,
     options: &WriteOptions,
@@ -219,7 +219,7 @@ impl UpdateRequest<'_> {
 
     /// Rejects an object that is too large to be validated inside the transaction.
     fn check_oversized(&self, object: &Value) -> Result<(), ApiError> {
-        let field_errors = self.info.strategy.faults_at_sight(object);
+        let field_errors = self.info.strategy.early_errors(object);
         if field_errors.is_empty() {
             return Ok(());
         }
@@ -291,17 +291,17 @@ impl UpdateRequest<'_> {
             strategy.after_delete(&new, tx, &context)?;
             tx.delete(self.target.id, &stored.namespace, &stored.name, old.clone())?;
             strategy.restore(&old, tx, &context)?;
-            return Ok(WriteOutcome::of(Answer::Value(new), warnings));
+            return Ok(WriteOutcome::of(ResponseBody::Value(new), warnings));
         }
         if !needs_write {
-            return Ok(WriteOutcome::of(Answer::Stored(Arc::clone(stored)), warnings));
+            return Ok(WriteOutcome::of(ResponseBody::Stored(Arc::clone(stored)), warnings));
         }
-        let answer = if self.options.dry_run {
-            Answer::Value(new)
+        let response = if self.options.dry_run {
+            ResponseBody::Value(new)
         } else {
-            Answer::Stored(tx.put(self.target.id, new)?)
+            ResponseBody::Stored(tx.put(self.target.id, new)?)
         };
-        Ok(WriteOutcome::of(answer, warnings))
+        Ok(WriteOutcome::of(response, warnings))
     }
 
     fn check_metadata(&self, mut computed: Computed, rules: Rules<'_>) -> Result<Computed, ApiError> {
@@ -384,7 +384,7 @@ impl UpdateRequest<'_> {
 ///
 /// # Errors
 /// 400 if the namespace or the name differs.
-pub fn match_target(object: &mut Value, target: &Target) -> Result<(), ApiError> {
+pub(crate) fn match_target(object: &mut Value, target: &Target) -> Result<(), ApiError> {
     match_namespace(object, &target.namespace)?;
     let (name, wanted) = (meta(object, "name"), target.name.as_str());
     if name.is_empty() {
@@ -396,7 +396,7 @@ pub fn match_target(object: &mut Value, target: &Target) -> Result<(), ApiError>
 }
 
 /// Returns the 400 for a request in which the name in the body differs from the name in the path.
-pub fn other_name(name: &str, wanted: &str) -> ApiError {
+pub(crate) fn other_name(name: &str, wanted: &str) -> ApiError {
     ApiError::bad_request(format!(
         "the name of the object ({name}) does not match the name on the URL ({wanted})"
     ))

@@ -12,7 +12,7 @@ use crate::registry::strategy::{Findings, Strategy};
 use crate::registry::{Target, Tx};
 
 use super::namespace::admit_create;
-use super::{Answer, Api, WriteOutcome, owners, warned};
+use super::{Api, ResponseBody, WriteOutcome, owners, warned};
 
 /// The maximum number of attempts to generate an unused name. Upstream has the same limit.
 const NAME_ATTEMPTS: usize = 8;
@@ -22,7 +22,7 @@ const NAME_ATTEMPTS: usize = 8;
 /// # Errors
 /// 400 if the body names another namespace, 404 or 403 if the namespace is missing or terminating, 422 if the object is invalid,
 /// 409 if the name is in use, and any error of the kind's allocation.
-pub fn create(
+pub(crate) fn create(
     api: &Api,
     target: &Target,
     mut object: Value,
@@ -39,7 +39,7 @@ pub fn create(
         meta(&object, "resourceVersion").parse::<u64>().is_ok_and(|version| version != 0);
     let strategy = &*api.info(target).strategy;
     // Reject an object that is too large to be validated inside the transaction.
-    let field_errors = strategy.faults_at_sight(&object);
+    let field_errors = strategy.early_errors(&object);
     let created = if field_errors.is_empty() {
         let mut draft = Draft::new(strategy, object, now);
         let info = api.info(target);
@@ -98,7 +98,7 @@ impl Draft {
 ///
 /// # Errors
 /// 400 if the body names another namespace.
-pub fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), ApiError> {
+pub(crate) fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), ApiError> {
     let given = meta(object, "namespace");
     if given == namespace {
         return Ok(());
@@ -163,13 +163,13 @@ pub(super) fn create_in(
         return warned(Err(ApiError::already_exists(info, &name)), warnings);
     }
     warnings.extend(api.registry.create_warning(info).map(str::to_owned));
-    let answer = if options.dry_run {
-        Answer::Value(object)
+    let response = if options.dry_run {
+        ResponseBody::Value(object)
     } else {
         set_meta(&mut object, "resourceVersion", None);
-        Answer::Stored(tx.put(target.id, object)?)
+        ResponseBody::Stored(tx.put(target.id, object)?)
     };
-    Ok(WriteOutcome::created(answer, warnings))
+    Ok(WriteOutcome::created(response, warnings))
 }
 
 fn set_system_fields(object: &mut Value, now: Timestamp) {

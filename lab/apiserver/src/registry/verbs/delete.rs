@@ -16,7 +16,7 @@ use crate::registry::{Target, Tx};
 use crate::store::Stored;
 
 use super::namespace::admit_delete;
-use super::{Answer, Api, Done, WriteOutcome};
+use super::{Api, ResponseBody, SuccessCode, WriteOutcome};
 
 /// The finalizer that keeps an owner until its dependents are orphaned.
 pub(crate) const ORPHAN: &str = "orphan";
@@ -27,7 +27,7 @@ pub(crate) const FOREGROUND: &str = "foregroundDeletion";
 ///
 /// # Errors
 /// 404 if it does not exist, 409 if a precondition fails, and 403 if it may not be deleted.
-pub fn delete(
+pub(crate) fn delete(
     api: &Api,
     target: &Target,
     options: &DeleteOptions,
@@ -39,9 +39,9 @@ pub fn delete(
         let found = tx.get(target.id, &target.namespace, &target.name).cloned();
         let stored = found.ok_or_else(|| ApiError::not_found(info, &target.name))?;
         let context = Context { registry: &api.registry, now, dry_run: options.dry_run };
-        let (answer, still_exists) = Deletion { info, options, context }.run(&stored, tx)?;
-        let done = if still_exists && options.waits { Done::Accepted } else { Done::Now };
-        Ok(WriteOutcome { answer, done, warnings: Vec::new() })
+        let (response, still_exists) = Deletion { info, options, context }.run(&stored, tx)?;
+        let code = if still_exists && options.waits { SuccessCode::Accepted } else { SuccessCode::Ok };
+        Ok(WriteOutcome { response, code, warnings: Vec::new() })
     })
 }
 
@@ -49,7 +49,7 @@ pub fn delete(
 ///
 /// # Errors
 /// The error of the first object that cannot be deleted. The objects before it stay deleted.
-pub fn delete_collection(
+pub(crate) fn delete_collection(
     api: &Api,
     target: &Target,
     objects: &[Arc<Stored>],
@@ -74,12 +74,12 @@ struct Deletion<'a> {
 
 impl Deletion<'_> {
     /// Returns the response, and whether the object still exists.
-    fn run(&self, stored: &Arc<Stored>, tx: &mut Tx<'_>) -> Result<(Answer, bool), ApiError> {
+    fn run(&self, stored: &Arc<Stored>, tx: &mut Tx<'_>) -> Result<(ResponseBody, bool), ApiError> {
         let strategy = &*self.info.strategy;
         let mut old = object::parse(&stored.body);
         strategy.on_read(&mut old);
         self.check_preconditions(&self.options.preconditions, &old)?;
-        if let Some(rejection) = strategy.refuse_delete(&old) {
+        if let Some(rejection) = strategy.reject_delete(&old) {
             return Err(rejection);
         }
         if strategy.holds_deletion(&old) {
@@ -88,7 +88,7 @@ impl Deletion<'_> {
         let mut new = old.clone();
         let grace_period = match self.grace(&mut new, &old) {
             Grace::AlreadyPending => {
-                return Ok((self.deleted_response(Answer::Stored(Arc::clone(stored)), &old), true));
+                return Ok((self.deleted_response(ResponseBody::Stored(Arc::clone(stored)), &old), true));
             }
             Grace::Seconds(seconds) => Some(seconds),
             Grace::Unsupported => None,
@@ -105,12 +105,12 @@ impl Deletion<'_> {
         // With a grace period of zero, upstream marks the object and then deletes it, so watches see the deletion timestamp.
         let last = if grace_period.is_some() { new } else { old.clone() };
         if self.options.dry_run {
-            return Ok((self.deleted_response(Answer::Value(last.clone()), &last), false));
+            return Ok((self.deleted_response(ResponseBody::Value(last.clone()), &last), false));
         }
         let uid = meta(&last, "uid").to_owned();
         let removed = tx.delete(stored.resource, &stored.namespace, &stored.name, last)?;
         strategy.restore(&old, tx, &self.context)?;
-        Ok((self.object_or_status(Answer::Stored(removed), &stored.name, &uid), false))
+        Ok((self.object_or_status(ResponseBody::Stored(removed), &stored.name, &uid), false))
     }
 
     fn check_preconditions(&self, wanted: &Preconditions, old: &Value) -> Result<(), ApiError> {
@@ -141,18 +141,18 @@ impl Deletion<'_> {
         stored: &Arc<Stored>,
         old: Value,
         tx: &mut Tx<'_>,
-    ) -> Result<Answer, ApiError> {
+    ) -> Result<ResponseBody, ApiError> {
         if is_deleting(&old) {
-            return Ok(Answer::Stored(Arc::clone(stored)));
+            return Ok(ResponseBody::Stored(Arc::clone(stored)));
         }
         let mut new = old;
         set_meta(&mut new, "deletionTimestamp", Some(json!(object::time_text(self.context.now))));
         self.info.strategy.mark_deleted(&mut new);
         self.set_gc_finalizers(&mut new);
         if self.options.dry_run {
-            return Ok(Answer::Value(new));
+            return Ok(ResponseBody::Value(new));
         }
-        Ok(Answer::Stored(tx.put(stored.resource, new)?))
+        Ok(ResponseBody::Stored(tx.put(stored.resource, new)?))
     }
 
     /// Determines the grace period and sets the deletion fields, if the kind supports graceful deletion.
@@ -214,26 +214,26 @@ impl Deletion<'_> {
         new: Value,
         old: &Value,
         tx: &mut Tx<'_>,
-    ) -> Result<Answer, ApiError> {
+    ) -> Result<ResponseBody, ApiError> {
         if new == *old {
-            Ok(Answer::Stored(Arc::clone(stored)))
+            Ok(ResponseBody::Stored(Arc::clone(stored)))
         } else if self.options.dry_run {
-            Ok(Answer::Value(new))
+            Ok(ResponseBody::Value(new))
         } else {
-            Ok(Answer::Stored(tx.put(stored.resource, new)?))
+            Ok(ResponseBody::Stored(tx.put(stored.resource, new)?))
         }
     }
 
-    fn deleted_response(&self, answer: Answer, object: &Value) -> Answer {
-        self.object_or_status(answer, meta(object, "name"), meta(object, "uid"))
+    fn deleted_response(&self, response: ResponseBody, object: &Value) -> ResponseBody {
+        self.object_or_status(response, meta(object, "name"), meta(object, "uid"))
     }
 
-    fn object_or_status(&self, answer: Answer, name: &str, uid: &str) -> Answer {
+    fn object_or_status(&self, response: ResponseBody, name: &str, uid: &str) -> ResponseBody {
         if self.info.strategy.returns_deleted() {
-            return answer;
+            return response;
         }
         let removed = status::removed(self.info.group, self.info.resource, name, uid);
-        Answer::Status(Box::new(status::success(removed)))
+        ResponseBody::Status(Box::new(status::success(removed)))
     }
 }
 

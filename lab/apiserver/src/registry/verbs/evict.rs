@@ -12,7 +12,7 @@ use crate::registry::error::ApiError;
 use crate::registry::object::{self, meta};
 use crate::registry::options::{DeleteOptions, Preconditions};
 
-use super::{Answer, Api, WriteOutcome, delete};
+use super::{Api, ResponseBody, WriteOutcome, delete};
 
 const CONDITION: &str = "DisruptionTarget";
 
@@ -20,7 +20,7 @@ const CONDITION: &str = "DisruptionTarget";
 ///
 /// # Errors
 /// 404 when there is no such pod, 409 when a precondition does not hold.
-pub fn evict(
+pub(crate) fn evict(
     api: &Api,
     target: &Target,
     options: &DeleteOptions,
@@ -38,7 +38,7 @@ pub fn evict(
     let mut success = status::success(status::removed("", "", "", ""));
     success.details = None;
     success.code = Some(201);
-    Ok(WriteOutcome::created(Answer::Status(Box::new(success)), Vec::new()))
+    Ok(WriteOutcome::created(ResponseBody::Status(Box::new(success)), Vec::new()))
 }
 
 /// Sets the condition, and returns the UID of the pod.

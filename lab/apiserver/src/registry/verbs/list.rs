@@ -24,7 +24,7 @@ const TOO_OLD_EXACT: &str = "The resourceVersion for the provided list is too ol
 
 /// The revision at which a collection is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListAt {
+pub(crate) enum ListAt {
     /// The latest revision.
     Latest,
     /// The latest revision, which must not be older than the given revision.
@@ -35,28 +35,28 @@ pub enum ListAt {
 
 /// A request for one page of a collection.
 #[derive(Clone, Debug)]
-pub struct PageRequest<'a> {
+pub(crate) struct PageRequest<'a> {
     /// The revision to read at.
-    pub at: ListAt,
+    pub(crate) at: ListAt,
     /// The maximum number of objects, where 0 means unlimited.
-    pub limit: usize,
+    pub(crate) limit: usize,
     /// The token from the previous page. It is empty for the first page.
-    pub continue_token: &'a str,
+    pub(crate) continue_token: &'a str,
     /// The label and field selectors.
-    pub selection: &'a Selection,
+    pub(crate) selection: &'a Selection,
 }
 
 /// One page of a collection.
 #[derive(Debug, Default)]
-pub struct Page {
+pub(crate) struct Page {
     /// The revision at which the page was read.
-    pub revision: u64,
+    pub(crate) revision: u64,
     /// The objects, in order of namespace and name.
-    pub objects: Vec<Arc<Stored>>,
+    pub(crate) objects: Vec<Arc<Stored>>,
     /// The token of the next page, if there is one.
-    pub continue_token: Option<String>,
+    pub(crate) continue_token: Option<String>,
     /// The number of objects after this page, if that number is known.
-    pub remaining: Option<u64>,
+    pub(crate) remaining: Option<u64>,
 }
 
 /// The version of the continue token's format.
@@ -88,7 +88,7 @@ impl Token {
             ApiError::bad_request(format!("invalid continue token: continue key is not valid: {detail}"))
         };
         let bytes =
-            URL_SAFE_NO_PAD.decode(text).map_err(|error| invalid(&decode::base64_fault(&error, text)))?;
+            URL_SAFE_NO_PAD.decode(text).map_err(|error| invalid(&decode::base64_error(&error, text)))?;
         scan::check(&bytes).map_err(|error| invalid(&error.to_string()))?;
         let token: Self = serde_json::from_slice(&bytes).map_err(|error| invalid(&error.to_string()))?;
         if token.v != VERSION {
@@ -116,7 +116,7 @@ impl Token {
 ///
 /// # Errors
 /// 400 with upstream's message.
-pub fn check_token(text: &str) -> Result<(), ApiError> {
+pub(crate) fn check_token(text: &str) -> Result<(), ApiError> {
     Token::decode(text).map(|_| ())
 }
 
@@ -124,7 +124,7 @@ pub fn check_token(text: &str) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// 410 if the requested revision is too old, 504 if it is in the future, and 400 for an invalid token.
-pub fn list(api: &Api, target: &Target, request: &PageRequest<'_>) -> Result<Page, ApiError> {
+pub(crate) fn list(api: &Api, target: &Target, request: &PageRequest<'_>) -> Result<Page, ApiError> {
     if request.continue_token.is_empty() {
         return read(api, target, request, request.at, None);
     }

@@ -28,13 +28,13 @@ use super::resource_info::ResourceInfo;
 use super::strategy::Context;
 use super::{Registry, Store, Target, Tx};
 
-pub use binding::bind;
-pub use change::{Computed, Rules, change, change_apart, match_target, other_name};
-pub use create::{create, match_namespace};
+pub(crate) use binding::bind;
+pub(crate) use change::{Computed, Rules, change, change_optimistically, match_target, other_name};
+pub(crate) use create::{create, match_namespace};
 pub(crate) use delete::{FOREGROUND, ORPHAN};
-pub use delete::{delete, delete_collection};
-pub use evict::evict;
-pub use list::{ListAt, Page, PageRequest, check_token, list};
+pub(crate) use delete::{delete, delete_collection};
+pub(crate) use evict::evict;
+pub(crate) use list::{ListAt, Page, PageRequest, check_token, list};
 
 /// The registry and the store of one lab. Several servers can share it.
 pub struct Api {
@@ -46,7 +46,7 @@ pub struct Api {
 
 /// The response body of a verb.
 #[derive(Debug)]
-pub enum Answer {
+pub(crate) enum ResponseBody {
     /// A stored version.
     Stored(Arc<Stored>),
     /// An object that is not stored in this form, such as the result of a dry run or the last state of a deleted object.
@@ -57,9 +57,9 @@ pub enum Answer {
 
 /// The status code of a successful request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Done {
+pub(crate) enum SuccessCode {
     /// 200: the request is complete.
-    Now,
+    Ok,
     /// 201: an object was created.
     Created,
     /// 202: a deletion with `orphanDependents=false` has started, and the object still exists.
@@ -68,22 +68,22 @@ pub enum Done {
 
 /// The result of a successful write.
 #[derive(Debug)]
-pub struct WriteOutcome {
+pub(crate) struct WriteOutcome {
     /// The response body.
-    pub answer: Answer,
+    pub(crate) response: ResponseBody,
     /// The status code.
-    pub done: Done,
+    pub(crate) code: SuccessCode,
     /// Texts for `Warning` headers.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl WriteOutcome {
-    fn of(answer: Answer, warnings: Vec<String>) -> Self {
-        Self { answer, done: Done::Now, warnings }
+    fn of(response: ResponseBody, warnings: Vec<String>) -> Self {
+        Self { response, code: SuccessCode::Ok, warnings }
     }
 
-    fn created(answer: Answer, warnings: Vec<String>) -> Self {
-        Self { answer, done: Done::Created, warnings }
+    fn created(response: ResponseBody, warnings: Vec<String>) -> Self {
+        Self { response, code: SuccessCode::Created, warnings }
     }
 }
 
@@ -91,7 +91,7 @@ impl WriteOutcome {
 ///
 /// # Errors
 /// The error of `result`.
-pub fn warned(
+pub(crate) fn warned(
     result: Result<WriteOutcome, ApiError>,
     mut warnings: Vec<String>,
 ) -> Result<WriteOutcome, ApiError> {
@@ -109,7 +109,7 @@ pub fn warned(
 
 impl Api {
     /// The kind that is addressed.
-    pub fn info(&self, target: &Target) -> &ResourceInfo {
+    pub(crate) fn info(&self, target: &Target) -> &ResourceInfo {
         self.registry.info(target.id)
     }
 
@@ -117,15 +117,19 @@ impl Api {
     ///
     /// # Errors
     /// 404 if the object does not exist.
-    pub fn get(&self, target: &Target) -> Result<Answer, ApiError> {
+    pub(crate) fn get(&self, target: &Target) -> Result<ResponseBody, ApiError> {
         let found = self.store.read(|view| view.get(target.id, &target.namespace, &target.name).cloned());
         let info = self.info(target);
         let stored = found.ok_or_else(|| ApiError::not_found(info, &target.name))?;
         if !info.strategy.decorates() {
-            return Ok(Answer::Stored(stored));
+            return Ok(ResponseBody::Stored(stored));
         }
         let mut value = object::parse(&stored.body);
-        Ok(if info.strategy.on_read(&mut value) { Answer::Value(value) } else { Answer::Stored(stored) })
+        Ok(if info.strategy.on_read(&mut value) {
+            ResponseBody::Value(value)
+        } else {
+            ResponseBody::Stored(stored)
+        })
     }
 
     /// Runs `work` in a transaction. If `dry_run` is set, the transaction is discarded.
@@ -134,7 +138,7 @@ impl Api {
         dry_run: bool,
         work: impl FnOnce(&mut Tx<'_>) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
-        Ok(if dry_run { self.store.try_dry_run(work) } else { self.store.write(work) }?)
+        Ok(if dry_run { self.store.dry_run(work) } else { self.store.write(work) }?)
     }
 
     fn context(&self, now: Timestamp, options: &WriteOptions) -> Context<'_> {

@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 
 use super::super::probes::{
-    self, BACK_OFF, FIRST_RESTART_DELAY, Failing, KILLED_EXIT_CODE, Probe, ProbeKind, probe,
+    self, BACK_OFF, FIRST_RESTART_DELAY, FailingProbe, KILLED_EXIT_CODE, Probe, ProbeKind, probe,
 };
 use super::{after, millis_between};
 use serde_json::Value;
@@ -13,28 +13,28 @@ use serde_json::Value;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RunEnd {
     /// The duration of the run, in milliseconds.
-    pub after: i64,
+    pub(crate) after: i64,
     /// The exit code.
-    pub exit_code: i64,
+    pub(crate) exit_code: i64,
     /// The probe whose failure killed the container, if any.
-    pub killed_by: Option<ProbeKind>,
+    pub(crate) killed_by: Option<ProbeKind>,
 }
 
 /// The predetermined behavior of a container in each run.
 #[derive(Clone, Debug)]
 pub(super) struct Timeline {
     /// When the first run begins, or `None` if it never does.
-    pub begins: Option<Timestamp>,
+    pub(crate) begins: Option<Timestamp>,
     /// How each run ends, or `None` if the container keeps running.
-    pub ending: Option<RunEnd>,
+    pub(crate) ending: Option<RunEnd>,
     /// Whether the container is restarted after a run.
-    pub restarts: bool,
+    pub(crate) restarts: bool,
     /// The milliseconds from the beginning of a run until the container counts as started, or `None` if it never does.
-    pub started_after: Option<i64>,
+    pub(crate) started_after: Option<i64>,
     /// The milliseconds from the beginning of a run until the container is ready, or `None` if it never becomes ready.
-    pub ready_after: Option<i64>,
+    pub(crate) ready_after: Option<i64>,
     /// The probes that can never pass.
-    failing: Vec<(ProbeKind, Failing)>,
+    failing: Vec<(ProbeKind, FailingProbe)>,
 }
 
 /// The state of a container.
@@ -47,43 +47,43 @@ pub(super) enum State {
     /// It is waiting to be restarted.
     AwaitingRestart,
     /// It has terminated and will not be restarted.
-    Ended,
+    Termination,
 }
 
 /// The state of a container at one point in time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     /// The current state.
-    pub state: State,
+    pub(crate) state: State,
     /// When the latest run began.
-    pub begun: Timestamp,
+    pub(crate) begun: Timestamp,
     /// When the latest run ended, if it has.
-    pub ended: Option<Timestamp>,
+    pub(crate) ended: Option<Timestamp>,
     /// The number of runs before the latest.
-    pub restarts: i64,
+    pub(crate) restarts: i64,
     /// Whether the container is running and its startup probe has passed.
-    pub started: bool,
+    pub(crate) started: bool,
     /// Whether the container is started and its readiness probe passes.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// When its readiness last changed.
-    pub since: Timestamp,
+    pub(crate) since: Timestamp,
     /// When its state changes next.
-    pub next: Option<Timestamp>,
+    pub(crate) next: Option<Timestamp>,
 }
 
 /// How often a probe of a container failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failures {
     /// The type of the probe.
-    pub kind: ProbeKind,
+    pub(crate) kind: ProbeKind,
     /// The message of the last failure.
-    pub message: String,
+    pub(crate) message: String,
     /// The number of failures over all runs.
-    pub count: i64,
+    pub(crate) count: i64,
     /// The number of times that the container was killed because of these failures.
-    pub kills: i64,
+    pub(crate) kills: i64,
     /// When the probe fails next.
-    pub next: Option<Timestamp>,
+    pub(crate) next: Option<Timestamp>,
 }
 
 impl Timeline {
@@ -156,7 +156,7 @@ impl Timeline {
                 ..run
             },
             Some(end) if end <= now => {
-                Run { state: State::Ended, ended: Some(end), since: end, next: None, ..run }
+                Run { state: State::Termination, ended: Some(end), since: end, next: None, ..run }
             }
             _ => self.running(run, end, now),
         }
@@ -335,7 +335,7 @@ mod tests {
     fn a_killed_container_without_restarts_stays_terminated() {
         let probed = json!({"livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 5, "failureThreshold": 2}});
         let ended = state_at(&timeline(&probed, false), 100_000);
-        assert_eq!((ended.state, ended.restarts, ended.next), (State::Ended, 0, None));
+        assert_eq!((ended.state, ended.restarts, ended.next), (State::Termination, 0, None));
         assert_eq!(ended.ended.map(Timestamp::as_millisecond), Some(7000));
     }
 }

@@ -48,32 +48,32 @@ const EVICTED: &str = "Evicted";
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PodState {
     /// The status that the kubelet reports. Fields that it omits stay unchanged.
-    pub status: Value,
+    pub(crate) status: Value,
     /// Whether the pod is being deleted and its containers have terminated, so that the object can be removed.
-    pub can_be_removed: bool,
+    pub(crate) can_be_removed: bool,
     /// The Events that the pod should have by now.
-    pub pod_events: Vec<PodEvent>,
+    pub(crate) pod_events: Vec<PodEvent>,
     /// When the state changes next.
-    pub next: Option<Timestamp>,
+    pub(crate) next: Option<Timestamp>,
     /// The running containers and their start times.
-    pub running: Vec<(String, Timestamp)>,
+    pub(crate) running: Vec<(String, Timestamp)>,
 }
 
 /// An Event of a pod, with the number of times that it has occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PodEvent {
     /// `Normal` or `Warning`.
-    pub kind: &'static str,
+    pub(crate) kind: &'static str,
     /// The Event's reason.
-    pub reason: &'static str,
+    pub(crate) reason: &'static str,
     /// The Event's message.
-    pub message: String,
+    pub(crate) message: String,
     /// The part of the Event's name that distinguishes it from the pod's other Events.
-    pub key: String,
+    pub(crate) key: String,
     /// The Event's `fieldPath`.
-    pub path: Value,
+    pub(crate) path: Value,
     /// The number of occurrences since the pod started.
-    pub count: i64,
+    pub(crate) count: i64,
 }
 
 /// Returns a pod's state at `now`. `start` is when the pod got its addresses on the node. Probe results come from `probing`. If `probing`

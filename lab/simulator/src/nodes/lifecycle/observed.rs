@@ -15,7 +15,7 @@ impl Observed {
             None => run,
             Some(stop) => {
                 let ended = Run {
-                    state: State::Ended,
+                    state: State::Termination,
                     begun: stop.begun,
                     ended: Some(stop.ended),
                     restarts: self.stops - 1,

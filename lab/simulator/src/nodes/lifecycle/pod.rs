@@ -28,16 +28,16 @@ pub(super) enum Role {
 /// A container and its state at one point in time.
 #[derive(Clone, Debug)]
 pub(super) struct PodContainer<'a> {
-    pub spec: &'a Value,
+    pub(crate) spec: &'a Value,
     /// The list in the pod's spec that contains the container.
-    pub list: &'static str,
-    pub role: Role,
+    pub(crate) list: &'static str,
+    pub(crate) role: Role,
     /// The container's predetermined behavior: when it starts, becomes ready and exits.
-    pub timeline: Timeline,
+    pub(crate) timeline: Timeline,
     /// The container's current state.
-    pub run: Run,
+    pub(crate) run: Run,
     /// The exit code of the latest run that ended.
-    pub exit_code: i64,
+    pub(crate) exit_code: i64,
     /// The probe results, or `None` if probes are simulated instead of executed.
     observed: Option<Observed>,
 }
@@ -113,15 +113,15 @@ impl PodOutcome {
 #[derive(Clone, Debug)]
 pub(super) struct PodContainers<'a> {
     /// Init containers first, as in the spec.
-    pub all: Vec<PodContainer<'a>>,
+    pub(crate) all: Vec<PodContainer<'a>>,
     /// When the init containers finish, or `None` if they never will.
-    pub initialized: Option<Timestamp>,
+    pub(crate) initialized: Option<Timestamp>,
     /// Whether and how the pod terminated.
-    pub outcome: PodOutcome,
+    pub(crate) outcome: PodOutcome,
     /// The reason and message, if a deadline or an eviction terminated the pod.
-    pub termination_reason: Option<(&'static str, String)>,
+    pub(crate) termination_reason: Option<(&'static str, String)>,
     /// When the state of any container changes next.
-    pub next: Option<Timestamp>,
+    pub(crate) next: Option<Timestamp>,
 }
 
 impl<'a> PodContainers<'a> {
@@ -197,7 +197,7 @@ impl<'a> PodContainers<'a> {
     /// Returns the pod's outcome based only on its containers.
     fn outcome_from_containers(&self) -> PodOutcome {
         let ended = |container: &PodContainer<'_>| {
-            container.run.ended.filter(|_| container.run.state == State::Ended)
+            container.run.ended.filter(|_| container.run.state == State::Termination)
         };
         let failed_init = self
             .all
@@ -225,7 +225,7 @@ impl<'a> PodContainers<'a> {
                 }
                 let ended = container.run.ended.unwrap_or(time);
                 let run = Run {
-                    state: State::Ended,
+                    state: State::Termination,
                     ended: Some(ended),
                     ready: false,
                     started: false,

@@ -14,9 +14,9 @@ use super::time;
 /// A pod's node, addresses and start time.
 #[derive(Clone, Copy)]
 pub(super) struct Placement<'a> {
-    pub simulated: &'a SimulatedNode,
-    pub addresses: &'a [IpAddr],
-    pub start: Timestamp,
+    pub(crate) simulated: &'a SimulatedNode,
+    pub(crate) addresses: &'a [IpAddr],
+    pub(crate) start: Timestamp,
 }
 
 /// The kubelet's part of the status.
@@ -167,7 +167,7 @@ fn uninitialized_reason(
         return None;
     }
     let has_completed = |container: &&PodContainer<'_>| match container.role {
-        Role::Init => container.run.state == State::Ended && container.exit_code == 0,
+        Role::Init => container.run.state == State::Termination && container.exit_code == 0,
         Role::Sidecar => container.run.started,
         Role::Main => true,
     };
@@ -231,7 +231,7 @@ fn container_status(
             json!({"waiting": {"reason": "CrashLoopBackOff",
             "message": format!("back-off {}s restarting failed container", BACK_OFF / 1000)}})
         }
-        State::AwaitingRestart | State::Ended => latest_termination(run),
+        State::AwaitingRestart | State::Termination => latest_termination(run),
     };
     let last_state = match (run.state, container.previous_run()) {
         (State::AwaitingRestart, _) if container.backs_off() => latest_termination(run),
@@ -239,7 +239,8 @@ fn container_status(
         (_, Some((begun, at, code))) => terminated_state(begun, at, code),
     };
     // An init container that has completed counts as ready.
-    let has_completed = container.role == Role::Init && run.state == State::Ended && container.exit_code == 0;
+    let has_completed =
+        container.role == Role::Init && run.state == State::Termination && container.exit_code == 0;
     let mut out = json!({
         "name": container.spec.get("name"), "image": container.spec.get("image"), "imageID": "",
         "ready": run.ready && container.role != Role::Init || has_completed, "restartCount": run.restarts,

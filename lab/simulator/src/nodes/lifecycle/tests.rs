@@ -5,7 +5,7 @@ use serde_json::json;
 use service_api::address::Family;
 
 use super::super::probes::ProbeKind;
-use super::super::probing::{Found, ProbeAttempt};
+use super::super::probing::{ProbeAttempt, ProbeResult};
 use super::super::simulated_node::{Settings, simulated_nodes};
 use super::*;
 
@@ -417,19 +417,22 @@ fn real_probe_results_override_the_simulation() {
         probing.record_running(running, false, after(Timestamp::UNIX_EPOCH, now));
         probing.take_due(after(Timestamp::UNIX_EPOCH, now))
     };
-    let record_probe_result =
-        |probing: &mut ProbeTracker, attempts: &[ProbeAttempt], kind: ProbeKind, found: &Found, now: i64| {
-            let due = attempts.iter().find(|due| due.kind == kind).unwrap();
-            probing.record_result(due, found, after(Timestamp::UNIX_EPOCH, now));
-        };
+    let record_probe_result = |probing: &mut ProbeTracker,
+                               attempts: &[ProbeAttempt],
+                               kind: ProbeKind,
+                               found: &ProbeResult,
+                               now: i64| {
+        let due = attempts.iter().find(|due| due.kind == kind).unwrap();
+        probing.record_result(due, found, after(Timestamp::UNIX_EPOCH, now));
+    };
     let attempts = take_due_probes(&mut probing, &pod_state, 1000);
-    record_probe_result(&mut probing, &attempts, ProbeKind::Readiness, &Found::Passed, 1500);
+    record_probe_result(&mut probing, &attempts, ProbeKind::Readiness, &ProbeResult::Passed, 1500);
     assert!(is_ready(&state_at(&probing, 1500)));
     record_probe_result(
         &mut probing,
         &attempts,
         ProbeKind::Liveness,
-        &Found::Failed("refused".to_owned()),
+        &ProbeResult::Failed("refused".to_owned()),
         2000,
     );
     let killed = state_at(&probing, 2000);

@@ -4,14 +4,14 @@ mod others;
 
 use std::fmt::Write as _;
 
-use service_controllers::explain::Reason;
-use service_controllers::explain::explanation::ServiceExplanation;
-use service_controllers::explain::finding::Finding;
-use service_controllers::explain::report::{
-    AddressFacts, Change, EndpointsFacts, EventFacts, FamilyVerdict, HintFacts, Many as TruncatedList,
-    NearMiss, Origin, PodState, PodVerdict, PortFacts, Severity, SliceFacts, SliceState, Unknown, ZoneFacts,
+use service_controllers_diagnostics::explain::Reason;
+use service_controllers_diagnostics::explain::finding::Finding;
+use service_controllers_diagnostics::explain::report::{
+    AddressSummary, Change, EndpointsSummary, EventSummary, FamilyVerdict, HintSummary, NearMiss, Origin,
+    PodState, PodVerdict, PortSummary, ServiceExplanation, Severity, SliceState, SliceSummary, TruncatedList,
+    Unknown, ZoneSummary,
 };
-use service_controllers::words::counted;
+use service_controllers_diagnostics::words::counted;
 
 use crate::paint::{Paint, Row, Style};
 
@@ -154,7 +154,7 @@ impl Page {
     fn addresses_and_ports(&mut self, explanation: &ServiceExplanation) {
         if !explanation.addresses.is_empty() {
             self.heading("ADDRESSES");
-            let row = |entry: &AddressFacts| {
+            let row = |entry: &AddressSummary| {
                 vec![plain(entry.role), plain(&entry.address), plain(short_origin(&entry.origin))]
             };
             let rows: Vec<Row> = with_header("TYPE ADDRESS ORIGIN", explanation.addresses.iter().map(row));
@@ -162,7 +162,7 @@ impl Page {
         }
         if !explanation.ports.is_empty() {
             self.heading("PORTS");
-            let row = |entry: &PortFacts| {
+            let row = |entry: &PortSummary| {
                 let target = entry.target_port.as_deref().map(|target| format!(" -> {target}"));
                 let node = entry.node_port.map(|port| port.to_string()).unwrap_or_default();
                 let origin = entry.origin.as_ref().map(short_origin).unwrap_or_default();
@@ -222,12 +222,12 @@ impl Page {
         }
     }
 
-    fn slices(&mut self, slices: &[SliceFacts]) {
+    fn slices(&mut self, slices: &[SliceSummary]) {
         if slices.is_empty() {
             return;
         }
         self.heading(&format!("SLICES: {}", slices.len()));
-        let mut shown: Vec<&SliceFacts> = slices.iter().collect();
+        let mut shown: Vec<&SliceSummary> = slices.iter().collect();
         // Slices that are up to date (`Right`) come last.
         shown.sort_by_key(|slice| slice.state == SliceState::Right);
         let rows: Vec<Row> =
@@ -236,12 +236,12 @@ impl Page {
         self.note_omitted_rows(slices.len());
     }
 
-    fn hints(&mut self, hints: &[HintFacts]) {
+    fn hints(&mut self, hints: &[HintSummary]) {
         for summary in hints.iter().filter(|summary| summary.reason != "Off") {
             self.heading(&format!("HINTS: {}", summary.family));
             let style = if summary.given { Style::Green } else { Style::Yellow };
             self.line(style, &format!("{}: {}", summary.reason, summary.message));
-            let row = |zone: &ZoneFacts| {
+            let row = |zone: &ZoneSummary| {
                 let name = if zone.zone.is_empty() { "<no zone>" } else { &zone.zone };
                 let share = zone.cpu_share.map(|share| format!("{:.0}% of the CPU", share * 100.0));
                 let least = zone.at_least.map(|least| format!("at least {least} endpoints"));
@@ -257,7 +257,7 @@ impl Page {
         }
     }
 
-    fn endpoints(&mut self, summary: Option<&EndpointsFacts>) {
+    fn endpoints(&mut self, summary: Option<&EndpointsSummary>) {
         let Some(summary) = summary.filter(|summary| summary.exists || summary.state != "None") else {
             return;
         };
@@ -285,7 +285,7 @@ impl Page {
         }
     }
 
-    fn history(&mut self, changes: &[Change], events: &[EventFacts], unknown: &[Unknown]) {
+    fn history(&mut self, changes: &[Change], events: &[EventSummary], unknown: &[Unknown]) {
         let changes = without_repeated_creations(changes);
         if !changes.is_empty() {
             self.heading("LAST CHANGES");
@@ -303,7 +303,7 @@ impl Page {
         }
         if !events.is_empty() {
             self.heading("EVENTS");
-            let row = |event: &EventFacts| {
+            let row = |event: &EventSummary| {
                 let style = if event.r#type == "Warning" { Style::Yellow } else { Style::Plain };
                 let times = if event.count > 1 { format!("{}x", event.count) } else { String::new() };
                 vec![plain(&event.time), (style, event.reason.clone()), plain(times), plain(&event.message)]
@@ -417,7 +417,7 @@ fn slice_and_hints(family: &FamilyVerdict) -> Option<String> {
     Some(format!("{slice}{}", hints.unwrap_or_default()))
 }
 
-fn slice_row(slice: &SliceFacts) -> Row {
+fn slice_row(slice: &SliceSummary) -> Row {
     let (style, state) = match slice.state {
         SliceState::Right => (Style::Green, "UpToDate"),
         SliceState::NotOurs => (Style::Plain, "Custom"),
@@ -448,7 +448,7 @@ fn slice_row(slice: &SliceFacts) -> Row {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use service_controllers::explain::{self, Kind, Settings, Snapshot, Subject};
+    use service_controllers_diagnostics::explain::{self, Kind, Settings, Snapshot, Subject};
 
     use super::*;
 
@@ -493,8 +493,8 @@ mod tests {
         for (kind, object) in objects {
             snapshot.add(kind, &serde_json::to_vec(&object).unwrap()).unwrap();
         }
-        snapshot.know(Kind::Node);
-        let found = explain::of_service(&snapshot, "demo", "web", &Settings::default()).unwrap();
+        snapshot.mark_known(Kind::Node);
+        let found = explain::service(&snapshot, "demo", "web", &Settings::default()).unwrap();
         let expected = "\
 Service demo/web: ClusterIP, IPv4, selector app=web,tier=x
   Verdict: broken (NoPods)

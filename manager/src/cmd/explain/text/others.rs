@@ -3,12 +3,12 @@
 //! In an explanation, the field `holding` is the allocation state of an address or port. The field `frees` is advice on how to free or
 //! request that address or port, or on how to delete a ServiceCIDR.
 
-use service_controllers::explain::Kind;
-use service_controllers::explain::explanation::{PodExplanation, SliceExplanation};
-use service_controllers::explain::range::RangeExplanation;
-use service_controllers::explain::report::Unknown;
-use service_controllers::explain::report::others::{
-    AddressExplanation, CidrExplanation, Holding, NodePortExplanation,
+use service_controllers_diagnostics::explain::Kind;
+use service_controllers_diagnostics::explain::range::RangeExplanation;
+use service_controllers_diagnostics::explain::report::Unknown;
+use service_controllers_diagnostics::explain::report::others::{
+    AddressExplanation, AllocationState, CidrExplanation, NodePortExplanation, PodExplanation,
+    SliceExplanation,
 };
 
 use super::{Page, Row, SLICE_COLUMNS, names_suffix, plain, pod_row, slice_row, with_header};
@@ -93,7 +93,7 @@ pub(in super::super) fn slice(explanation: &SliceExplanation, paint: Paint, max_
     page.out
 }
 
-fn write_allocation_state(page: &mut Page, holding: Holding, unknown: &[Unknown], message: &str) {
+fn write_allocation_state(page: &mut Page, holding: AllocationState, unknown: &[Unknown], message: &str) {
     if holding.is_certain(unknown) {
         page.line(style(holding), &format!("{holding:?}: {message}"));
     } else {
@@ -101,11 +101,13 @@ fn write_allocation_state(page: &mut Page, holding: Holding, unknown: &[Unknown]
     }
 }
 
-fn style(holding: Holding) -> Style {
+fn style(holding: AllocationState) -> Style {
     match holding {
-        Holding::Held | Holding::Free | Holding::Pod => Style::Green,
-        Holding::Unrecorded | Holding::Orphaned | Holding::Unavailable => Style::Yellow,
-        Holding::Contested => Style::Red,
+        AllocationState::Held | AllocationState::Free | AllocationState::Pod => Style::Green,
+        AllocationState::Unrecorded | AllocationState::Orphaned | AllocationState::Unavailable => {
+            Style::Yellow
+        }
+        AllocationState::Contested => Style::Red,
     }
 }
 

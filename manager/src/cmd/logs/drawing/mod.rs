@@ -4,9 +4,10 @@ use std::{fmt::Write as _, ops::RangeInclusive};
 
 use jiff::Timestamp;
 use service_client::source::printable;
+use service_controllers_runtime::report::format::ServiceState;
 use service_history::timeline::{
-    ChangeKind, Count, Ending, Millis, Outage, Period, Present, ReadyCount, ServiceState, Span, State,
-    Timeline, describe_length,
+    ChangeKind, Count, Ending, Millis, Outage, Period, Present, ReadyCount, Span, State, Timeline,
+    describe_length,
 };
 
 use crate::{
@@ -233,19 +234,19 @@ const fn state_cell(state: State) -> Cell {
         State::Terminating => Cell { rank: 1, symbol: '▒', style: Style::Yellow },
         State::Kept => Cell { rank: 1, symbol: KEPT, style: Style::Yellow },
         State::Ready => Cell { rank: 3, symbol: '█', style: Style::Green },
-        _ => Cell { rank: 2, symbol: UNKNOWN, style: Style::Faint },
+        State::Unknown => Cell { rank: 2, symbol: UNKNOWN, style: Style::Faint },
     }
 }
 
 /// The symbol that marks a change. A write of EndpointSlices has no symbol, because the endpoints' rows already show it.
 const fn mark(kind: ChangeKind) -> Option<Cell> {
     match kind {
-        ChangeKind::Refusal | ChangeKind::Warning => {
+        ChangeKind::Rejection | ChangeKind::Warning => {
             Some(Cell { rank: 0, symbol: '!', style: Style::Yellow })
         }
         ChangeKind::Allocation => Some(Cell { rank: 1, symbol: 'A', style: Style::Bold }),
         ChangeKind::Service => Some(Cell { rank: 2, symbol: 'S', style: Style::Bold }),
-        _ => None,
+        ChangeKind::Endpoints => None,
     }
 }
 

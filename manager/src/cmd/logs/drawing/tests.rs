@@ -2,8 +2,9 @@ use rstest::rstest;
 use service_history::timeline::{Builder, LogLine};
 use tracing::Level;
 
+use service_history::logs::Line;
+
 use super::*;
-use crate::logs::Line;
 
 /// Builds the log line for an EndpointSlice write that changes one pod of the Service `shop/web`. `list` is the log field that names the
 /// pod: either `joined` or `left`. After the write, the Service has `total` endpoints, and `ready` is the number that are ready.

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
 use kube::{Client, ResourceExt as _};
-use service_controllers::explain::Kind;
+use service_controllers_diagnostics::explain::Kind;
 
 use super::{PodLogError, list};
 use crate::cmd::components::{

@@ -25,11 +25,11 @@ use kube::{Api, Client, api::LogParams};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use service_client::{
-    error::{in_a_line, with_causes},
+    error::{single_line, with_causes},
     objects::stored,
     source::{FetchError, Fetched, Item, Query, fetch},
 };
-use service_controllers::explain::Kind;
+use service_controllers_diagnostics::explain::Kind;
 use tokio::{
     runtime::Handle,
     sync::mpsc,
@@ -52,7 +52,7 @@ const PASS_THE_LOG: &str = "for a process outside the cluster, pass the log as a
 
 /// Why no log can be read from the cluster.
 #[derive(Debug, thiserror::Error)]
-pub enum PodLogError {
+pub(crate) enum PodLogError {
     /// No cluster is configured.
     #[error(
         "no kubeconfig found; set KUBECONFIG or use --kubeconfig, or pass the log as a file or through a pipe"
@@ -303,9 +303,9 @@ fn kubelet_error(line: &[u8]) -> Option<io::Error> {
 fn request_error(error: &kube::Error) -> io::Error {
     match error {
         kube::Error::Api(status) if status.code == 403 => {
-            io::Error::new(io::ErrorKind::PermissionDenied, in_a_line(&status.message))
+            io::Error::new(io::ErrorKind::PermissionDenied, single_line(&status.message))
         }
-        kube::Error::Api(status) => io::Error::other(in_a_line(&status.message)),
+        kube::Error::Api(status) => io::Error::other(single_line(&status.message)),
         error => io::Error::other(with_causes(error)),
     }
 }

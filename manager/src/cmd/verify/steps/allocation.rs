@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::{Kind, Value};
+use service_controllers_runtime::controller::Controller;
 
-use crate::args::Controller;
 use crate::cmd::verify::api::{IP_ADDRESSES, NAMESPACES, NODE_PORTS, items, name_of, text};
 use crate::cmd::verify::bands::Band;
 use crate::cmd::verify::context::Context;
@@ -223,7 +223,7 @@ pub(super) async fn allocation_failure(
         });
         failure.map(|event| Some(text(&event["message"]).to_owned())).ok_or(pending)
     };
-    run.controllers.wait_for(Controller::ServiceAllocation, check).await
+    run.controllers.wait_for(Controller::Allocation, check).await
 }
 
 /// Tries the candidates in order until a Service can be created with one of them, and returns that value. Returns `None` if there are no
@@ -312,7 +312,7 @@ pub(super) async fn wait_for_record(
         return Ok(());
     }
     let check = async || check_records(run, name, &[value], true).await;
-    run.controllers.wait_for(Controller::ServiceAllocation, check).await
+    run.controllers.wait_for(Controller::Allocation, check).await
 }
 
 /// Waits until the allocation controller has released the values that an update removed from the Service. Call this before deleting the

@@ -7,10 +7,10 @@ use futures::future::try_join_all;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::{Kind, Value};
 use service_api::crds::Fallback;
+use service_controllers_runtime::controller::Controller;
 
 use super::allocation::{CONCURRENT, allocation_failure, create_concurrently, wait_for_record};
 use super::components::WEBHOOK_CALLS;
-use crate::args::Controller;
 use crate::cmd::verify::api::{SERVICE_CIDRS, SERVICE_POOLS, name_of};
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::outcome::{Outcome, Stop, comma_separated, ensure};
@@ -61,10 +61,10 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     if run.installed.has_ledger {
         let path = format!("{SERVICE_POOLS}/{name}");
         let is_filling = async || run.api.check_condition(&path, "Filling", "True").await;
-        run.controllers.wait_for(Controller::ServicePool, is_filling).await?;
+        run.controllers.wait_for(Controller::Pools, is_filling).await?;
     }
     let allocator = if survey.allocates_asynchronously {
-        Controller::ServiceAllocation.name()
+        Controller::Allocation.name()
     } else if run.installed.is_lab {
         "the lab"
     } else {
@@ -144,7 +144,7 @@ pub(super) async fn service_cidr(run: &Context<'_>) -> Outcome {
     let path = format!("{SERVICE_CIDRS}/{}", name_of(&object));
     run.api.create(SERVICE_CIDRS, &object).await?;
     let is_ready = async || run.api.check_condition(&path, "Ready", "True").await;
-    run.controllers.wait_for(Controller::ServiceCidr, is_ready).await?;
+    run.controllers.wait_for(Controller::Cidrs, is_ready).await?;
     run.api.eventually(async || run.services.create("service-cidr", spec_requesting(address)).await).await?;
     wait_for_record(run, survey, "service-cidr", address).await?;
     run.api.delete(&path).await?;

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use service_allocators::load_balancer::ASSIGNED_CONDITION;
 use service_allocators::pools::Value;
 use service_client::source::Query;
-use service_controllers::health::annotation::ORIGINAL_CONDITIONS;
+use service_controllers_health::annotation::ORIGINAL_CONDITIONS;
 
 use crate::cmd::verify::api::{Response, condition, is_ready, name_of, text};
 use crate::cmd::verify::context::Context;

@@ -26,7 +26,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::new(
         "components",
         |run| Box::pin(components::workloads(run)),
-        "kubectl get deployments,statefulsets,daemonsets,pods -A",
+        "kubectl get deployments,daemonsets,pods -A",
     )
     .needs(&[(&["list"], "pods"), (&["list"], "nodes")]),
     Step::new("webhook", |run| Box::pin(components::webhook(run)), SHOW_WEBHOOK),

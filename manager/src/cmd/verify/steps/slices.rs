@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
 use service_allocators::Family;
-use service_controllers::keys::{HEADLESS, PROXY_NAME, SERVICE_NAME, ZONE};
+use service_client::keys::{HEADLESS, PROXY_NAME, SERVICE_NAME, ZONE};
+use service_controllers_runtime::controller::Controller;
 
-use crate::args::Controller;
 use crate::cmd::verify::api::{NAMESPACES, items, name_of, text};
 use crate::cmd::verify::backends::PORT_NAME;
 use crate::cmd::verify::context::Context;
@@ -26,7 +26,7 @@ const IGNORED_LABELS: [&str; 2] = [HEADLESS, PROXY_NAME];
 
 pub(super) async fn slice_writer(run: &Context<'_>) -> Outcome {
     let read = async |service: &Json| slices_of(run, service).await;
-    let seen = find_writers(run, Controller::EndpointSlice, "an EndpointSlice", read).await?;
+    let seen = find_writers(run, Controller::Slices, "an EndpointSlice", read).await?;
     Ok(format!("EndpointSlices are written by {seen}"))
 }
 
@@ -214,7 +214,7 @@ async fn slices_of(run: &Context<'_>, service: &Json) -> Outcome<Vec<Json>> {
 
 async fn wait_for_a_slice(run: &Context<'_>, service: &Json) -> Outcome<()> {
     let is_mirrored = service["spec"]["selector"].is_null();
-    let controller = if is_mirrored { Controller::EndpointSliceMirroring } else { Controller::EndpointSlice };
+    let controller = if is_mirrored { Controller::Mirrors } else { Controller::Slices };
     let check =
         async || ensure(!slices_of(run, service).await?.is_empty(), "an EndpointSlice for a Service", "none");
     run.controllers.wait_for(controller, check).await

@@ -1,8 +1,0 @@
-//! Released items that the controllers no longer use. They are re-exported at their old paths and get no new features.
-#![cfg_attr(
-    not(test),
-    deprecated(since = "0.2.0", note = "start the controllers with `service_controllers::runtime::start`")
-)]
-#![allow(deprecated)]
-
-pub(crate) mod servicecidr;
