@@ -15,7 +15,7 @@ use rand::Rng;
 use service_api::crds::{self, Role};
 use smallvec::SmallVec;
 
-use crate::bands::Band;
+use crate::bands::{Band, port_band};
 use crate::free::FreeSet;
 use crate::segments::Mode;
 use crate::service_key::ServiceKey;
@@ -127,6 +127,16 @@ impl PortLedger {
             }
         }
         ledger
+    }
+
+    /// Whether kube-apiserver, whose range is `server`, might choose a port of `range`.
+    ///
+    /// The server uses its small lower band only when its upper band is full. So while its range is less than half full, it stays clear of
+    /// a NodePortRange that ends below the upper band.
+    pub fn server_might_choose_from(&self, server: NodePortRange, range: &crds::NodePortRange) -> bool {
+        let upper_band_start = u64::from(server.first()) + port_band(server.size());
+        self.allocated() >= u64::from(server.size() / 2)
+            || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band_start)
     }
 
     /// Calls [`Self::set_range`] for a NodePortRange object. Returns false, and changes nothing, if its ports are invalid.

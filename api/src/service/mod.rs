@@ -24,6 +24,7 @@ pub use fields::{
 pub use node_ports::carry_over_node_ports;
 pub use prepare::{
     carry_over, drop_type_dependent, fill_cluster_ips, prepare_create, prepare_status_update, prepare_update,
+    prepare_update_keeping_node_ports,
 };
 pub use status_rules::{status_warnings, validate_load_balancer_status, validate_status_update};
 pub use validate::validate_create;

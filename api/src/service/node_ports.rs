@@ -6,6 +6,18 @@ use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 
 use super::fields::{node_port, ports, protocol, str_or_empty};
 
+/// Copies each `nodePort` that `new` omits from the port of the same name in `old`, as kube-apiserver does. A node port that `new` already
+/// specifies is not copied.
+pub(super) fn carry_over_by_name(new: &mut ServiceSpec, old: &ServiceSpec) {
+    let specified: HashSet<i32> = ports(new).iter().map(node_port).chain([0]).collect();
+    let available = ports(old).iter().filter(|port| !specified.contains(&node_port(port)));
+    let mut by_name: HashMap<_, _> = available.map(|port| (name_only(port), node_port(port))).collect();
+    for port in new.ports.iter_mut().flatten().filter(|port| node_port(port) == 0) {
+        // Only the first port of a name gets the node port, so that validation reports the repeated name.
+        port.node_port = by_name.remove(&name_only(port)).or(port.node_port);
+    }
+}
+
 /// Copies from `old` each `nodePort` that `new` omits. Old and new ports are matched by name first, and then by number and protocol.
 /// Upstream matches by name alone, so it does not preserve the node port of a renamed port.
 ///

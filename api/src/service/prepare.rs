@@ -5,12 +5,12 @@ use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::{LoadBalancerStatus, Service, ServiceSpec, ServiceStatus};
 
-use super::carry_over_node_ports;
 use super::fields::{
     LOAD_BALANCER, cluster_ip, cluster_ips, external_policy, externally_accessible, families,
     health_check_port, needs_cluster_ip, needs_health_check, needs_node_port, node_port, policy, ports,
     same_cluster_ips, spec_of, type_of,
 };
+use super::node_ports::{carry_over_by_name, carry_over_node_ports};
 use crate::meta;
 
 /// Prepares a defaulted Service for a create. It clears the status, and sets `clusterIPs` from `clusterIP`.
@@ -40,6 +40,16 @@ pub fn prepare_update(new: &mut Service, old: &Service) {
     drop_type_dependent(new, old);
 }
 
+/// Like [`prepare_update`], but a port also keeps its node port if it is renamed, or if `allocateLoadBalancerNodePorts` is turned on.
+/// kube-apiserver would allocate a new node port in both cases.
+pub fn prepare_update_keeping_node_ports(new: &mut Service, old: &Service) {
+    let spec = new.spec.get_or_insert_default();
+    if needs_node_port(spec_of(old)) && allocates_node_ports(spec) {
+        carry_over_node_ports(spec, spec_of(old));
+    }
+    prepare_update(new, old);
+}
+
 /// Prepares an update of the status subresource, which keeps the stored spec.
 pub fn prepare_status_update(new: &mut Service, old: &Service) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
@@ -59,8 +69,8 @@ pub fn carry_over(new: &mut Service, old: &Service) {
         }
     }
     sync_cluster_ips(new, old);
-    if needs_node_port(old) && allocates_node_ports(new) {
-        carry_over_node_ports(new, old);
+    if allocates_node_ports(old) && allocates_node_ports(new) {
+        carry_over_by_name(new, old);
     }
     if needs_health_check(old) && needs_health_check(new) && health_check_port(new) == 0 {
         new.health_check_node_port = old.health_check_node_port;
@@ -202,6 +212,22 @@ mod tests {
         let old = json!({"type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30001}]});
         let new = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": allocate, "ports": [{"port": 80}]});
         assert_eq!(update(old, new)["ports"][0]["nodePort"], expected);
+    }
+
+    #[rstest]
+    #[case::renamed(true, "b")]
+    #[case::allocation_turned_on(false, "a")]
+    fn a_node_port_that_kube_apiserver_replaces_is_kept_only_on_request(
+        #[case] allocated: bool,
+        #[case] name: &str,
+    ) {
+        let old = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": allocated,
+            "ports": [{"name": "a", "port": 80, "nodePort": 30001}]});
+        let new = json!({"type": "LoadBalancer", "ports": [{"name": name, "port": 80}]});
+        assert_eq!(update(old.clone(), new.clone())["ports"][0]["nodePort"], Value::Null);
+        let mut new = service(new);
+        prepare_update_keeping_node_ports(&mut new, &service(old));
+        assert_eq!(ports(spec_of(&new))[0].node_port, Some(30001));
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub const NODES: GroupResource = ("", "nodes");
 /// Namespaces.
 pub(crate) const NAMESPACES: GroupResource = ("", "namespaces");
 /// ServiceAccounts.
-pub(crate) const SERVICE_ACCOUNTS: GroupResource = ("", "serviceaccounts");
+pub const SERVICE_ACCOUNTS: GroupResource = ("", "serviceaccounts");
 /// ConfigMaps.
 pub const CONFIG_MAPS: GroupResource = ("", "configmaps");
 /// Events, in their stored form.

@@ -125,6 +125,6 @@ mod tests {
     fn counter_metadata_uses_the_total_suffix() {
         let open_metrics = "# HELP hits Hits.\n# TYPE hits counter\n# UNIT hits seconds\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n# EOF\n";
         let expected = "# HELP hits_total Hits.\n# TYPE hits_total counter\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n";
-        assert_eq!(plain(open_metrics), expected);
+        assert_eq!(service_api::metrics_text::plain(open_metrics), expected);
     }
 }

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::bootstrap::{self, BootstrapError, RangeOrigin};
+use crate::bootstrap::{self, BootstrapError};
 use crate::http::auth::Token;
 use crate::http::documents::{Discovery, Health};
 use crate::http::heavy::HeavyRequests;
@@ -69,10 +69,12 @@ pub struct LabConfig {
     pub port: u16,
     /// One range of cluster IPs, or two of different families.
     pub service_cidrs: Vec<IpNet>,
-    /// Whether these ranges come from the flag or from its default.
-    pub range_origin: RangeOrigin,
+    /// Whether the ranges of a stored default ServiceCIDR replace `service_cidrs`.
+    pub resume_service_cidrs: bool,
     /// The range of node ports.
     pub node_ports: NodePortRange,
+    /// Whether the ports of a stored default NodePortRange replace `node_ports`.
+    pub resume_node_ports: bool,
     /// Whether several Services may share a node port if they use different protocols.
     pub port_sharing: PortSharing,
     /// The component that allocates the addresses and ports of Services.
@@ -98,8 +100,9 @@ impl LabConfig {
             bind_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
             port: 0,
             service_cidrs: vec![range],
-            range_origin: RangeOrigin::default(),
+            resume_service_cidrs: false,
             node_ports: NodePortRange::default(),
+            resume_node_ports: false,
             port_sharing: PortSharing::default(),
             allocation: Allocation::default(),
             data_dir: None,
@@ -141,27 +144,50 @@ pub enum BuildError {
     },
 }
 
-/// Opens the configured store and creates the system objects.
-pub(crate) fn open(config: &LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildError> {
+/// Opens the configured store and creates the system objects. Ranges that are resumed from the store are written to `config`.
+fn open(config: &mut LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildError> {
     let registry = Registry::new(kinds::entries());
-    let primary = primary_family(config);
-    let families = if config.service_cidrs.len() > 1 {
-        ClusterFamilies::dual(primary)
-    } else {
-        ClusterFamilies::single(primary)
-    };
     let ports = PortLedger::new(config.node_ports, config.port_sharing);
-    let mut index = LabIndex::new(&registry, families, ports);
+    let mut index = LabIndex::new(&registry, families(config), ports);
     index.services.allocation = config.allocation;
     let mut options = StoreOptions::in_memory(registry.storage_names());
     options.data_dir.clone_from(&config.data_dir);
     let store = Store::open(&options, index)?;
+    resume_ranges(config, &registry, &store);
+    store.configure_index(|index| index.services.live.ledger.families = families(config));
     let settings = bootstrap_settings(config, bound);
     for notice in bootstrap::run(&store, &registry, &settings, Timestamp::now())? {
         tracing::warn!(%notice, "found a problem with a system object at startup");
     }
     registry.load_definitions(&store);
     Ok(Arc::new(Api { registry, store }))
+}
+
+/// Replaces the ranges that the user did not specify with the stored default ranges, if there are any.
+fn resume_ranges(config: &mut LabConfig, registry: &Registry, store: &Store<LabIndex>) {
+    let stored = |group, resource| {
+        let id = registry.id(group, resource)?;
+        store.read(|view| view.get(id, "", "kubernetes")?.parse().ok())
+    };
+    let cidrs = stored("networking.k8s.io", "servicecidrs").and_then(|range| {
+        range["spec"]["cidrs"].as_array()?.iter().map(|cidr| cidr.as_str()?.parse().ok()).collect()
+    });
+    if let Some(cidrs) = cidrs.filter(|_| config.resume_service_cidrs) {
+        config.service_cidrs = cidrs;
+    }
+    let ports = stored(service_api::crds::GROUP, "nodeportranges")
+        .and_then(|range| kinds::service_update::port_range(&serde_json::from_value(range).ok()?));
+    if let Some(ports) = ports.filter(|_| config.resume_node_ports) {
+        config.node_ports = ports;
+    }
+}
+
+fn families(config: &LabConfig) -> ClusterFamilies {
+    if config.service_cidrs.len() > 1 {
+        ClusterFamilies::dual(primary_family(config))
+    } else {
+        ClusterFamilies::single(primary_family(config))
+    }
 }
 
 /// Returns the default IP family of Services.
@@ -174,14 +200,13 @@ fn bootstrap_settings(config: &LabConfig, bound: SocketAddr) -> bootstrap::Setti
     let advertise = address::published(bound, primary_family(config));
     bootstrap::Settings {
         service_cidrs: config.service_cidrs.clone(),
-        origin: config.range_origin,
         node_ports: config.node_ports,
         advertise,
     }
 }
 
 /// Binds the port, opens the store and writes the kubeconfig.
-pub async fn build(config: LabConfig) -> Result<Bound, BuildError> {
+pub async fn build(mut config: LabConfig) -> Result<Bound, BuildError> {
     // Check the kubeconfig path first, so that the data directory is still unchanged if the path is unusable.
     if let Some(path) = &config.kubeconfig {
         kubeconfig::destination(path)
@@ -189,7 +214,7 @@ pub async fn build(config: LabConfig) -> Result<Bound, BuildError> {
     }
     let listener = listen(&config).await?;
     let address = local_address(&listener, &config)?;
-    let api = open(&config, address)?;
+    let api = open(&mut config, address)?;
     Bound::new(config, listener, address, api)
 }
 
@@ -197,7 +222,7 @@ pub async fn build(config: LabConfig) -> Result<Bound, BuildError> {
 pub async fn build_on(config: LabConfig, api: Arc<Api>) -> Result<Bound, BuildError> {
     let listener = listen(&config).await?;
     let address = local_address(&listener, &config)?;
-    Ok(Bound { bootstrap_settings: None, ..Bound::new(config, listener, address, api)? })
+    Ok(Bound { is_additional: true, ..Bound::new(config, listener, address, api)? })
 }
 
 async fn listen(config: &LabConfig) -> Result<TcpListener, BuildError> {
@@ -231,7 +256,7 @@ impl Portless {
     pub fn open(config: &LabConfig) -> Result<Self, BuildError> {
         let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 6443);
         let token = config.token.clone().unwrap_or_else(Token::random);
-        let app = app(open(config, address)?, token, address);
+        let app = app(open(&mut config.clone(), address)?, token, address);
         app.health.set_ready(true);
         Ok(Self { app })
     }
@@ -275,8 +300,9 @@ pub struct Bound {
     app: Arc<App>,
     controllers: Controllers,
     event_ttl: Duration,
-    /// `None` for an additional server, which leaves the system objects to the server that opened the store.
-    bootstrap_settings: Option<bootstrap::Settings>,
+    bootstrap_settings: bootstrap::Settings,
+    /// An additional server leaves the system objects to the server that opened the store.
+    is_additional: bool,
 }
 
 impl Bound {
@@ -317,8 +343,19 @@ impl Bound {
             app,
             controllers: config.controllers,
             event_ttl: config.event_ttl,
-            bootstrap_settings: Some(bootstrap_settings),
+            bootstrap_settings,
+            is_additional: false,
         })
+    }
+
+    /// Returns the ranges of cluster IPs, as configured or resumed.
+    pub fn service_cidrs(&self) -> &[IpNet] {
+        &self.bootstrap_settings.service_cidrs
+    }
+
+    /// Returns the range of node ports, as configured or resumed.
+    pub fn node_ports(&self) -> NodePortRange {
+        self.bootstrap_settings.node_ports
     }
 
     /// The URL for clients on this machine.
@@ -388,7 +425,8 @@ impl Bound {
         }
         let defaults = self.namespace_defaults();
         tasks.spawn(namespace_defaults::run(self.api(), defaults, app.shared.closing.clone()));
-        if let Some(settings) = self.bootstrap_settings.clone() {
+        if !self.is_additional {
+            let settings = self.bootstrap_settings.clone();
             tasks.spawn(bootstrap::maintain(self.api(), settings, app.shared.closing.clone()));
         }
         tasks.spawn(event_ttl::run(self.api(), self.event_ttl, app.shared.closing.clone()));

@@ -12,7 +12,7 @@ use std::{
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use serde_json::{Value, json};
-use service_lab_store::{Index, ObjectChange, ResourceId, Store, StoreOptions, Stored, Sync};
+use service_lab_store::{Index, ObjectChange, ResourceId, Store, StoreOptions, Stored};
 use tempfile::TempDir;
 
 const SERVICES: ResourceId = ResourceId(0);
@@ -88,15 +88,9 @@ fn put_pair(store: &Store<CountingIndex>, (service, address): (Value, Value)) ->
 
 fn puts(criterion: &mut Criterion) {
     let templates = Templates::new();
-    for (name, on_disk, sync) in [
-        ("memory", false, Sync::Background),
-        ("disk", true, Sync::Background),
-        ("disk_sync_always", true, Sync::Always),
-    ] {
+    for (name, on_disk) in [("memory", false), ("disk", true)] {
         let directory = on_disk.then(|| TempDir::new().unwrap());
-        let mut options = options(directory.as_ref());
-        options.sync = sync;
-        let store = Store::open(&options, CountingIndex::default()).unwrap();
+        let store = Store::open(&options(directory.as_ref()), CountingIndex::default()).unwrap();
         let mut n = 0;
         criterion.bench_function(&format!("put_service_and_address/{name}"), |bencher| {
             bencher.iter_batched(

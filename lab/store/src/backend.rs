@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
 use super::{
     error::StoreError,
@@ -14,6 +15,10 @@ use super::{
 pub(super) trait Backend: Send {
     /// Atomically commits a transaction whose last revision is `revision`.
     fn commit(&mut self, changes: &[Pending], revision: u64) -> Result<(), StoreError>;
+
+    /// Starts to make the committed transactions durable against a power loss. The channel gets a message once they are, and is closed
+    /// without one if that fails.
+    fn sync(&self) -> oneshot::Receiver<()>;
 
     /// Recovers from a failure by replacing the stored state with exactly `objects` at `revision`. Every commit fails until this succeeds.
     fn recover(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError>;

@@ -70,7 +70,6 @@ impl<I: Index> Store<I> {
             let opened = Disk::open(
                 path,
                 &options.resource_names,
-                options.sync,
                 FIRST_REVISION,
                 &failure_state,
                 &mut accept_object,
@@ -92,7 +91,8 @@ impl<I: Index> Store<I> {
         let writer = Writer { workspace, backend, recovering: false, closed: false };
         let has_timed_out = AtomicBool::new(false);
         let (state, writer) = (RwLock::new(state), Mutex::new(writer));
-        let inner = Arc::new(StoreInner { state, writer, wake_senders, failure_state, has_timed_out });
+        let inner =
+            Arc::new(StoreInner { state, writer, wake_senders, failure_state, has_timed_out, durable });
         if durable {
             let (weak, failure_state) = (Arc::downgrade(&inner), Arc::clone(&inner.failure_state));
             thread::Builder::new()
@@ -149,8 +149,9 @@ impl<I: Index> Store<I> {
         self.inner.state.read().revision
     }
 
-    /// Runs a transaction atomically. Its changes are written to disk before they become visible. After an error from `work` or from the
-    /// disk, the store is completely unchanged, including its revision. `work` must not call the store again.
+    /// Runs a transaction atomically. Its changes are passed to the operating system before they become visible, but survive a power loss
+    /// only after [`Self::sync`]. After an error from `work` or from the disk, the store is completely unchanged, including its revision.
+    /// `work` must not call the store again.
     pub fn write<T, E>(&self, work: impl FnOnce(&mut Tx<'_, I>) -> Result<T, E>) -> Result<T, WriteError<E>> {
         let Some(mut writer) = self.lock_writer() else {
             self.inner.has_timed_out.store(true, Ordering::Relaxed);
@@ -184,6 +185,27 @@ impl<I: Index> Store<I> {
         }
         self.publish(pending);
         Ok(output)
+    }
+
+    /// Waits until every committed transaction is durable against a power loss. Concurrent callers share a sync, and writers do not wait
+    /// for it. After an error, the transactions remain visible, and recovery writes them again.
+    pub async fn sync(&self) -> Result<(), StoreError> {
+        if !self.inner.durable {
+            return Ok(());
+        }
+        let request =
+            self.lock_writer().ok_or(StoreError::Slow)?.backend.as_ref().map(|backend| backend.sync());
+        if let Some(request) = request
+            && request.await.is_ok()
+        {
+            return Ok(());
+        }
+        Err(self.inner.failure_state.cause().map_or(StoreError::Closed, |cause| StoreError::Failed { cause }))
+    }
+
+    /// Changes settings of the index that depend on the loaded objects.
+    pub fn configure_index(&self, configure: impl FnOnce(&mut I)) {
+        configure(&mut self.inner.state.write().index);
     }
 
     /// Runs a transaction only for its result, and discards its changes. Like [`Self::write`], it gives up waiting for a disk that hangs.
@@ -248,7 +270,7 @@ impl<I: Index> Store<I> {
     }
 }
 
-/// Repairs the store after each disk failure. Writes are rejected in the meantime, so memory holds exactly the acknowledged writes.
+/// Repairs the store after each disk failure. Writes are rejected in the meantime, so memory holds exactly the committed writes.
 fn recover<I: Index>(inner: &Weak<StoreInner<I>>, failure_state: &FailureState) {
     while failure_state.wait_for_failure() {
         let Some(inner) = inner.upgrade() else { return };

@@ -24,6 +24,8 @@ pub(super) struct StoreInner<I> {
     pub(super) failure_state: Arc<FailureState>,
     /// Whether a transaction timed out waiting for the previous transaction.
     pub(super) has_timed_out: AtomicBool,
+    /// Whether the store has a data directory.
+    pub(super) durable: bool,
 }
 
 impl<I> Drop for StoreInner<I> {

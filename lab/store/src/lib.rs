@@ -41,7 +41,7 @@ pub use engine::Store;
 pub use error::{Gone, ObjectError, StoreError, WriteError};
 pub use list_watch::{ListWatch, Update};
 pub use log::Event;
-pub use options::{History, StoreOptions, Sync};
+pub use options::{History, StoreOptions};
 pub use state::{ResourceStats, View};
 pub use tx::Tx;
 pub use types::{EventType, Index, ObjectChange, ResourceId, Stored};

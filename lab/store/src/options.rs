@@ -11,8 +11,6 @@ pub struct StoreOptions {
     pub data_dir: Option<PathBuf>,
     /// The limits on how far back a watch can start.
     pub history: History,
-    /// When writes are synced to disk. An in-memory store ignores this.
-    pub sync: Sync,
 }
 
 impl StoreOptions {
@@ -22,7 +20,6 @@ impl StoreOptions {
             resource_names: resource_names.into_iter().map(Into::into).collect(),
             data_dir: None,
             history: History::default(),
-            sync: Sync::Background,
         }
     }
 
@@ -49,14 +46,4 @@ impl Default for History {
     fn default() -> Self {
         Self { max_events: 8192, max_bytes: 8 << 20, min_events: 256 }
     }
-}
-
-/// When a write becomes durable against a power loss. An acknowledged write always survives a process crash.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sync {
-    /// The journal is synced about every second and on close: a power cut loses at most the last second.
-    #[default]
-    Background,
-    /// Every transaction is synced before it is acknowledged.
-    Always,
 }

@@ -17,17 +17,12 @@ const MIN_TOKEN_LENGTH: usize = 4;
 /// Flags of `lab`.
 #[derive(Debug, Args)]
 pub struct LabArgs {
-    /// Cluster IP range, or two for dual-stack with the primary first. Defaults to 10.96.0.0/12.
+    /// Cluster IP range, or two for dual-stack with the primary first. Defaults to the data directory's, or else 10.96.0.0/12.
     #[arg(long, env = "SCM_SERVICE_CLUSTER_IP_RANGE", value_name = "CIDR[,CIDR]")]
     pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
-    /// Range of node ports.
-    #[arg(
-        long,
-        env = "SCM_SERVICE_NODE_PORT_RANGE",
-        value_name = "FIRST-LAST",
-        default_value = "30000-32767"
-    )]
-    pub(crate) service_node_port_range: NodePortRange,
+    /// Range of node ports. Defaults to the data directory's, or else 30000-32767.
+    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
+    pub(crate) service_node_port_range: Option<NodePortRange>,
     /// Which ports may share a node port. `service`: only ports of one Service, as upstream. `protocol`: also ports of different
     /// Services, if their protocols differ. The allocation and audit controllers support `protocol` in the lab, but not in `run`.
     #[arg(long, env = "SCM_NODE_PORT_SHARING", value_name = "MODE", default_value = "service")]

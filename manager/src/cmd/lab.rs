@@ -11,10 +11,10 @@ use http::{Request, header};
 use ipnet::IpNet;
 use kube::{Api, Client, api::PostParams};
 use prometheus_client::registry::Registry;
+use service_allocators::NodePortRange;
 use service_api::{address::Family, crds};
 use service_controllers_runtime::controller::Controller;
 use service_lab_apiserver::{
-    bootstrap::RangeOrigin,
     http::auth::Token,
     registry::{self, Allocation},
     server::{self, Bound, Controllers, LabConfig},
@@ -68,8 +68,11 @@ pub(super) async fn run(mut args: LabArgs) -> Result<(), CommandError> {
     controllers::warn_about_foreign_controllers(&args.controllers.selection);
     let shutdown = shutdown::on_signal_or_hangup().map_err(CommandError::Signals)?;
     let location = KubeconfigLocation::choose(&args)?;
-    let requested_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
-    let lab_server = server::build(config(&args, token, location.file.clone())).await?;
+    let config = config(&args, token, location.file.clone());
+    // Invalid nodes are reported before the data directory changes, although only that directory knows their final IP families.
+    nodes::simulated_nodes(&nodes(&args), &families(&config.service_cidrs))?;
+    let lab_server = server::build(config).await?;
+    let requested_nodes = nodes::simulated_nodes(&nodes(&args), &families(lab_server.service_cidrs()))?;
     let simulated_nodes = resumed_nodes(&args, &lab_server).unwrap_or(requested_nodes);
     let node_count = simulated_nodes.len();
     let has_load_balancers = args.controllers.selection.enables(Controller::LoadBalancer);
@@ -82,8 +85,14 @@ pub(super) async fn run(mut args: LabArgs) -> Result<(), CommandError> {
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
         let load_balancer = has_load_balancers.then(|| args.features.load_balancer.clone());
         Some(
-            lab_network::create(lab_server.api(), &simulated_nodes, &ranges(&args), &command, load_balancer)
-                .await?,
+            lab_network::create(
+                lab_server.api(),
+                &simulated_nodes,
+                lab_server.service_cidrs(),
+                &command,
+                load_balancer,
+            )
+            .await?,
         )
     } else {
         None
@@ -105,10 +114,11 @@ pub(super) async fn run(mut args: LabArgs) -> Result<(), CommandError> {
             shutdown.clone(),
         ))
     });
+    let node_ports = lab_server.node_ports();
     let server_task = tokio::spawn(lab_server.run(shutdown.clone()));
     let simulator_task =
         tokio::spawn(simulator::run(Arc::clone(&api), simulated_nodes, prober, shutdown.clone()));
-    let controllers_task = tokio::spawn(run_controllers(&args, client.clone(), shutdown.clone()));
+    let controllers_task = tokio::spawn(run_controllers(&args, node_ports, client.clone(), shutdown.clone()));
     if let Some(link) = demo_link {
         let access = Access { kubeconfig: &location.file, nodes: node_count };
         // The demo's Service has no load balancer class, so a controller that is limited to a class leaves it pending.
@@ -208,7 +218,7 @@ fn web_ui(
 ) -> WebUi {
     let settings = service_web_ui::Settings {
         title: format!("lab on {}", lab_server.address()),
-        node_ports: args.service_node_port_range,
+        node_ports: lab_server.node_ports(),
         hosts: Vec::new(),
         slice_limits: web_ui::slice_limits(&args.sync),
         linger: web_ui::LINGER,
@@ -226,13 +236,14 @@ fn web_ui(
 /// Returns a future that runs the enabled controllers of the Service control plane until the server shuts down.
 fn run_controllers(
     args: &LabArgs,
+    node_ports: NodePortRange,
     client: Client,
     shutdown: CancellationToken,
 ) -> impl Future<Output = Result<(), service_client::error::Error>> + use<> {
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
     // A short grace period is enough, because the lab's allocator sees every change to a range immediately.
     settings.service_cidr_grace = SERVICE_CIDR_GRACE;
-    let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
+    let (ports, sharing) = (node_ports, args.node_port_sharing.into());
     let selection = &args.controllers.selection;
     let ledger = controllers::ledger_settings(selection, ports, sharing);
     let set = controllers::build_set(settings, ledger, selection, &args.features, &mut Registry::default());
@@ -240,15 +251,15 @@ fn run_controllers(
 }
 
 fn config(args: &LabArgs, token: Option<String>, kubeconfig: PathBuf) -> LabConfig {
+    let ranges = args.service_cluster_ip_range.as_ref();
     LabConfig {
         bind_address: args.bind_address,
         port: args.secure_port,
-        service_cidrs: ranges(args),
-        range_origin: match args.service_cluster_ip_range {
-            Some(_) => RangeOrigin::Flag,
-            None => RangeOrigin::Default,
-        },
-        node_ports: args.service_node_port_range,
+        service_cidrs: ranges
+            .map_or_else(|| LabConfig::local().service_cidrs, |given| given.as_slice().to_vec()),
+        resume_service_cidrs: ranges.is_none(),
+        node_ports: args.service_node_port_range.unwrap_or_default(),
+        resume_node_ports: args.service_node_port_range.is_none(),
         port_sharing: args.node_port_sharing.into(),
         allocation: match args.allocation {
             AllocationMode::Transaction => Allocation::Transaction,
@@ -283,19 +294,13 @@ fn resumed_nodes(args: &LabArgs, lab_server: &Bound) -> Option<Vec<nodes::Simula
     if args.nodes > 0 || !args.zones.is_empty() {
         return None;
     }
-    let families = args.service_cluster_ip_range.is_some().then(|| families(args));
+    let families = args.service_cluster_ip_range.is_some().then(|| families(lab_server.service_cidrs()));
     Some(nodes::stored(lab_server.api(), families.as_deref())).filter(|stored| !stored.is_empty())
 }
 
 /// The IP families of nodes and pods. They are the families of the Service ranges, in the same order.
-fn families(args: &LabArgs) -> Vec<Family> {
-    ranges(args).iter().map(|range| Family::of(range.addr())).collect()
-}
-
-/// The ranges of the default ServiceCIDR.
-fn ranges(args: &LabArgs) -> Vec<IpNet> {
-    let given = args.service_cluster_ip_range.as_ref();
-    given.map_or_else(|| LabConfig::local().service_cidrs, |given| given.as_slice().to_vec())
+fn families(ranges: &[IpNet]) -> Vec<Family> {
+    ranges.iter().map(|range| Family::of(range.addr())).collect()
 }
 
 /// Prints how to reach the server. This is the command's output, not its log.

@@ -21,17 +21,6 @@ range-v6-124: {14: *longer-message}
 range-v6-125: {6: *longer-message}
 servicecidr-extends-full-range: {5: *longer-message, 13: *longer-message}
 
-# L1: the port keeps its node port, and a warning says so.
-nodeport-put-renamed-port:
-  1:
-    - op: add
-      path: /expect/warnings
-      value: &new-node-port ['Service "a": on Kubernetes, this update gives 80/TCP a new node port; to keep a node port, specify it in nodePort']
-  4:
-    - op: add
-      path: /expect/warnings
-      value: ['Service "b": on Kubernetes, this update gives 8080/TCP a new node port; to keep a node port, specify it in nodePort']
-
 # L4: 422 instead of 500.
 hcnp-collides-with-own-nodeport:
   0:
@@ -125,7 +114,7 @@ put-stale-resource-version:
           causes:
             - {field: metadata.resourceVersion, reason: FieldValueInvalid, message: 'Invalid value: "abc": strconv.ParseUint: parsing "abc": invalid syntax'}
 
-# L2: 422 instead of 500. L1: the renamed port keeps its node port.
+# L2: 422 instead of 500.
 nodeport-put-two-unnamed-ports:
   1:
     - *invalid
@@ -140,10 +129,6 @@ nodeport-put-two-unnamed-ports:
           causes:
             - {field: 'spec.ports[0].name', reason: FieldValueRequired, message: Required value}
             - {field: 'spec.ports[1].name', reason: FieldValueRequired, message: Required value}
-  3:
-    - &kept-port {op: replace, path: /expect/body/spec/ports/0/nodePort, value: 30080}
-    - {op: add, path: /expect/warnings, value: *new-node-port}
-  4: [*kept-port, {op: remove, path: /expect/distinct/1}]
 
 # L6: the message names the usable addresses.
 servicecidr-explicit-from-added:

@@ -141,7 +141,7 @@ async fn a_crd_of_another_project_gets_a_warning_about_its_schema() {
     assert_eq!(create(&lab, path, &ours).await, Vec::<String>::new());
     let other = ours.to_string().replace(service_api::crds::GROUP, "example.com");
     let warnings = create(&lab, path, &serde_json::from_str(&other).unwrap()).await;
-    has(&warnings.concat(), &["does not apply the schema", "defaults"]);
+    has(&warnings.concat(), &["applies only the defaults", "no validation"]);
     lab.stop().await.unwrap();
 }
 

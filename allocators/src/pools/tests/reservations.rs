@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::ServicePort;
 use proptest::prelude::*;
 use rstest::rstest;
 use serde_json::Value as Json;
-use service_api::service::{ports, prepare_update, spec_of};
+use service_api::service::{ports, prepare_update_keeping_node_ports, spec_of};
 
 use super::policy::{create, delete, node_ports, tracker_with};
 use super::*;
@@ -47,7 +47,7 @@ fn web_service(ports: &str) -> Service {
 }
 
 fn update(tracker: &mut AllocationTracker, old: &Service, mut new: Service) -> Result<Service, PlanError> {
-    prepare_update(&mut new, old);
+    prepare_update_keeping_node_ports(&mut new, old);
     let mut rng = StdRng::seed_from_u64(3);
     let mut chooser = Chooser::new(&tracker.pools, &new, &BTreeMap::new(), 0, &mut rng).replacing(Some(old));
     let _ = tracker.ledger.plan_update_from(old, &mut new, &mut chooser, PlanOptions::default())?;
@@ -124,7 +124,7 @@ proptest! {
         let mut tracker = tracker_with_reservations(reservations + spare, &reserved, cool_down);
         let mut old = create(&mut tracker, web_service("a/80/TCP")).unwrap();
         for mut edit in edits {
-            prepare_update(&mut edit, &old);
+            prepare_update_keeping_node_ports(&mut edit, &old);
             let (before, kept) = (node_ports(&old), node_ports(&edit));
             let old_health_check = spec_of(&old).health_check_node_port;
             let lacks_node_port = |index: &usize| {
@@ -169,7 +169,7 @@ proptest! {
                 delete(&mut tracker, &old);
                 create(&mut tracker, edit.clone()).unwrap()
             } else {
-                prepare_update(&mut edit, &old);
+                prepare_update_keeping_node_ports(&mut edit, &old);
                 if is_in_two_steps { fill_in(&mut tracker, &old, edit.clone()) } else { update(&mut tracker, &old, edit.clone()).unwrap() }
             };
             let (kept, all) = (node_ports(&edit), ports(spec_of(&new)));
@@ -260,7 +260,7 @@ fn a_port_gets_its_own_tie_whatever_the_history(
     let mut tracker = empty.clone();
     let old = create(&mut tracker, web_service(ports.split(' ').next().unwrap())).unwrap();
     let mut edit = web_service(ports);
-    prepare_update(&mut edit, &old);
+    prepare_update_keeping_node_ports(&mut edit, &old);
     assert_eq!(
         node_ports(&fill_in(&mut tracker.clone(), &old, edit.clone())),
         expected,

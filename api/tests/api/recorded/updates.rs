@@ -248,9 +248,6 @@ fn allocation_changed(old: &Value, theirs: &Value) -> bool {
     allocated(old) != allocated(theirs)
 }
 
-/// The cases in which this crate keeps a node port, whereas upstream replaces it with a newly allocated node port.
-const KEPT_NODE_PORT_CASES: [&str; 2] = ["nodeport-put-renamed-port", "nodeport-put-two-unnamed-ports"];
-
 /// Whether this crate's result (`ours`) has the same addresses, IP families and node ports as upstream's response (`theirs`). Fields that
 /// are missing from `ours` are ignored, because the allocator fills them in later.
 fn carried_over_values_match(ours: &Value, theirs: &Value) -> bool {
@@ -335,9 +332,7 @@ impl Replay {
                 (serde_json::to_value(status::invalid(group, kind, name, errors)).unwrap(), response.clone())
             }
             Ok((value, _)) if code == 200 && allocation_changed(old, response) => {
-                if !carried_over_values_match(&value, response)
-                    && !KEPT_NODE_PORT_CASES.iter().any(|c| location.starts_with(c))
-                {
+                if !carried_over_values_match(&value, response) {
                     self.mismatches.push(format!("{location}\n  ours   {value}\n  theirs {response}"));
                 }
                 return;

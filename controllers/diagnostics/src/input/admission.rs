@@ -5,7 +5,8 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use service_allocators::pools::{Chooser, Pools, Value};
+use service_allocators::pools::{Chooser, Kind, Pools, Value};
+use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{
     AllocationTracker, ClusterFamilies, Family, NodePortRange, PlanOptions, RangeState,
 };
@@ -152,7 +153,11 @@ impl Admission {
             for metadata in [&mut old.metadata, &mut new.metadata] {
                 (metadata.uid, metadata.resource_version) = (Some("1".to_owned()), Some("1".to_owned()));
             }
-            service::prepare_update(&mut new, old);
+            if self.webhook_chooses_ports(snapshot, key, &new) {
+                service::prepare_update_keeping_node_ports(&mut new, old);
+            } else {
+                service::prepare_update(&mut new, old);
+            }
         } else {
             service::prepare_create(&mut new);
         }
@@ -177,6 +182,19 @@ impl Admission {
         }
         planned.metadata.uid = uid;
         Ok((old, planned))
+    }
+
+    /// Whether a pool, a user's NodePort or an added NodePortRange makes the webhook choose the Service's node ports.
+    fn webhook_chooses_ports(&self, snapshot: &Snapshot, key: &Key, new: &Service) -> bool {
+        let (pools, server) = (&self.tracker.pools, snapshot.server_port_range().unwrap_or_default());
+        let labels = new.metadata.labels.clone().unwrap_or_default();
+        let membership = pools.membership(&labels, &snapshot.labels_for_pools(&key.0).unwrap_or_default());
+        pools.restricts(membership.pool(Kind::Port), Kind::Port)
+            || snapshot.node_ports.values().any(|port| !port.spec.parent_ref.is_service())
+            || snapshot.port_ranges.iter().any(|range| {
+                range.metadata.name.as_deref() != Some(DEFAULT_RANGE)
+                    && self.tracker.ledger.ports.server_might_choose_from(server, range)
+            })
     }
 
     /// If the cluster's ServiceCIDRs are unknown, assumes that the cluster has the IP families and addresses that the Service requests.

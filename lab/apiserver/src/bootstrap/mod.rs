@@ -42,28 +42,15 @@ const REPAIR_DELAY: Duration = Duration::from_millis(500);
 const MANAGER: &str = "kube-apiserver";
 const NETWORKING: &str = "networking.k8s.io";
 
-/// The server flags that affect the system objects.
+/// The server's settings that affect the system objects.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// One range, or two of different families.
     pub(crate) service_cidrs: Vec<IpNet>,
-    /// Whether the ranges come from the flag or from its default.
-    pub(crate) origin: RangeOrigin,
     /// `--service-node-port-range`.
     pub(crate) node_ports: NodePortRange,
     /// The endpoint of `default/kubernetes`. It is not a loopback address, and it has the IP family of the first range.
     pub(crate) advertise: SocketAddr,
-}
-
-/// The source of a server's Service ranges. If the stored ranges differ from the server's, the warning names this source, so that the
-/// user knows what to change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RangeOrigin {
-    /// `--service-cluster-ip-range`.
-    #[default]
-    Flag,
-    /// The default, because the flag was not set.
-    Default,
 }
 
 /// An error that prevents the server from starting on this store.

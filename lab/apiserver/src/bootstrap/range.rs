@@ -3,9 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    DEFAULT_CIDR, NETWORKING, Notice, RangeOrigin, Settings, new_metadata, put, time, track_managed_fields,
-};
+use super::{DEFAULT_CIDR, NETWORKING, Notice, Settings, new_metadata, put, time, track_managed_fields};
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::CONSISTENT;
@@ -44,8 +42,7 @@ pub(super) fn publish(
         object["spec"]["cidrs"] = json!(wanted);
         track_managed_fields(ctx, id, Some(&before), &mut object, None);
     }
-    let mismatch = (object["spec"]["cidrs"] != json!(wanted))
-        .then(|| mismatch_message(&ranges, &wanted, settings.origin));
+    let mismatch = (object["spec"]["cidrs"] != json!(wanted)).then(|| mismatch_message(&ranges, &wanted));
     if object.pointer("/metadata/deletionTimestamp").is_none() {
         let spec = object.clone();
         set_conditions(&mut object, mismatch.as_deref(), ctx);
@@ -60,17 +57,12 @@ pub(super) fn publish(
 }
 
 /// Returns the message that describes how the ranges differ.
-fn mismatch_message(stored: &[String], wanted: &[String], origin: RangeOrigin) -> String {
-    let configured = match origin {
-        RangeOrigin::Flag => format!("--service-cluster-ip-range {}", wanted.join(",")),
-        RangeOrigin::Default => {
-            format!("{}, the default of --service-cluster-ip-range", wanted.join(","))
-        }
-    };
+fn mismatch_message(stored: &[String], wanted: &[String]) -> String {
     format!(
-        "The default ServiceCIDR has {}, not {configured}: the stored range stays in use, and Services get their addresses from it; \
-         to migrate, add a ServiceCIDR for the new range and delete the ServiceCIDR `kubernetes`",
-        stored.join(",")
+        "The default ServiceCIDR has {}, not --service-cluster-ip-range {}: the stored range stays in use, and Services get their \
+         addresses from it; to migrate, add a ServiceCIDR for the new range and delete the ServiceCIDR `kubernetes`",
+        stored.join(","),
+        wanted.join(",")
     )
 }
 

@@ -10,7 +10,6 @@ const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 10);
 fn settings(ranges: &[&str], port: u16) -> Settings {
     Settings {
         service_cidrs: ranges.iter().map(|range| range.parse().unwrap()).collect(),
-        origin: RangeOrigin::Flag,
         node_ports: NodePortRange::default(),
         advertise: SocketAddr::new(ADDRESS.into(), port),
     }
@@ -80,21 +79,16 @@ fn a_different_range_is_reported_and_not_applied() {
     );
 }
 
-#[rstest]
-#[case::from_flag(RangeOrigin::Flag, "--service-cluster-ip-range 10.200.0.0/16")]
-#[case::by_default(RangeOrigin::Default, "10.200.0.0/16, the default of --service-cluster-ip-range")]
-fn different_ranges_are_reported_in_the_condition_event_and_index(
-    #[case] origin: RangeOrigin,
-    #[case] expected_fragment: &str,
-) {
+#[test]
+fn different_ranges_are_reported_in_the_condition_event_and_index() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
-    let new_settings = Settings { origin, ..settings(&["10.200.0.0/16"], 6443) };
+    let new_settings = settings(&["10.200.0.0/16"], 6443);
     run(&lab.store, &lab.registry, &new_settings, Timestamp::UNIX_EPOCH).unwrap();
     let range = || lab.get(NETWORKING, "servicecidrs", "", "kubernetes").unwrap();
     let consistent = &range()["status"]["conditions"][1];
     assert_eq!((&consistent["type"], &consistent["status"]), (&json!("Consistent"), &json!("False")));
     let message = consistent["message"].as_str().unwrap();
-    assert!(message.contains(expected_fragment), "{message}");
+    assert!(message.contains("--service-cluster-ip-range 10.200.0.0/16"), "{message}");
     assert_eq!(range()["status"]["conditions"][0]["status"], json!("True"), "the range is still Ready");
     let event = "kubernetes.kubernetesdefaultservicecidrinconsistent";
     assert_eq!(lab.get("", "events", "default", event).unwrap()["message"], json!(message));

@@ -9,6 +9,7 @@ pub(crate) mod documents;
 mod encode;
 mod errors;
 pub(crate) mod heavy;
+mod lost_ports;
 pub(crate) mod metrics;
 mod negotiate;
 mod params;

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::decode::{self, Decoded};
 use crate::managed_fields::{UpdateContext, track_update};
-use crate::patch::apply::{ApplyContext, apply, apply_as_upstream};
-use crate::patch::{PatchForm, patch, strategic_as_upstream};
+use crate::patch::apply::{ApplyContext, apply};
+use crate::patch::{PatchForm, patch};
 use crate::registry::Target;
 use crate::registry::error::ApiError;
 use crate::registry::object::{meta, queried_version};
@@ -25,7 +25,6 @@ use crate::registry::options::{DeleteOptions, WriteOptions};
 use crate::registry::resource_info::{Representation, ResourceInfo, Review, Verb};
 use crate::registry::selectors::Selection;
 use crate::registry::strategy::Subresource;
-use crate::registry::upstream_ports::{self, Merge};
 use crate::registry::verbs::{
     self, Api, Computed, ListAt, Page, PageRequest, ResponseBody, Rules, SuccessCode, WriteOutcome,
 };
@@ -36,6 +35,7 @@ use super::auth::Token;
 use super::body::{self, PatchKind};
 use super::caller::Caller;
 use super::delete_options::RawDeleteOptions;
+use super::lost_ports;
 use super::negotiate::{PathKind, Rendering, Shape, negotiate};
 use super::params::{ListOptions, Query, WriteVerb, write_options};
 use super::respond::{self, RenderOptions};
@@ -68,6 +68,8 @@ pub(crate) struct RequestInfo {
     pub(crate) resource: Option<crate::store::ResourceId>,
     /// The name of the subresource. It is empty if the request addresses no subresource.
     pub(crate) subresource: &'static str,
+    /// Whether the request changes the store if it succeeds.
+    pub(super) is_write: bool,
 }
 
 /// Handles a request under `/api/v1` or `/apis/{group}/{version}`, and writes its attributes to `request_info` for the metrics.
@@ -101,6 +103,8 @@ pub(crate) fn serve(
     let wants_watch = target.name.is_empty() && query.flag("watch").unwrap_or(false);
     let verb = verb_of(&parts.method, &target, info, is_watch_path || wants_watch)?;
     request_info.verb = verb.name();
+    request_info.is_write =
+        parts.method != Method::GET && info.review.is_none() && query.text("dryRun").is_empty();
     let rendering = negotiate(
         header(&parts.headers, ACCEPT),
         query.flag("pretty"),
@@ -371,27 +375,10 @@ impl Request<'_> {
             uid: (!uid.is_empty()).then_some(uid.as_str()),
             patch: false,
         };
-        // `change_apart` computes the update outside the transaction, and retries after a concurrent write.
-        let mut port_warning = None;
-        let result =
-            verbs::change_optimistically(self.api(), &self.target, options, self.now, rules, |live| {
-                let object = self.convert_to_stored(live, value.clone())?;
-                port_warning = self.port_warning(live, &object, "update", |_| Merge::Same);
-                Ok(Computed { object, warnings: Vec::new(), tracked: false })
-            });
-        upstream_ports::add(result, port_warning)
-    }
-
-    /// Returns the warning for an update after which kube-apiserver would have other ports. `merge` gets the stored object.
-    fn port_warning(
-        &self,
-        stored: Option<&Value>,
-        object: &Value,
-        noun: &str,
-        merge: impl FnOnce(&Value) -> Merge,
-    ) -> Option<upstream_ports::Warning> {
-        let stored = stored.filter(|_| self.target.sub.is_none() && self.form.is_none())?;
-        upstream_ports::warning(self.info, noun, stored, object, merge(stored))
+        verbs::change_optimistically(self.api(), &self.target, options, self.now, rules, |live| {
+            let object = self.convert_to_stored(live, value.clone())?;
+            Ok(Computed { object, warnings: Vec::new(), tracked: false })
+        })
     }
 
     fn patch(
@@ -420,20 +407,6 @@ impl Request<'_> {
             now: self.now,
             validation: options.field_validation,
         };
-        let upstream_merge = |stored: &Value, object: &Value| match patch_kind {
-            PatchKind::Change(PatchForm::Strategic) => {
-                strategic_as_upstream(schema, stored, &bytes).map_or(Merge::Same, Merge::Strategic)
-            }
-            // If the ports stay as they are, the lab has not displaced one, so a second merge would have the same result.
-            PatchKind::Apply
-                if upstream_ports::is_service(self.info)
-                    && stored["spec"]["ports"] != object["spec"]["ports"] =>
-            {
-                Merge::Apply(apply_as_upstream(schema, stored, &bytes, &context))
-            }
-            _ => Merge::Same,
-        };
-        let mut port_warning = None;
         let result =
             verbs::change_optimistically(self.api(), &self.target, &options, self.now, rules, |stored| {
                 let served_object = self.form.and_then(|form| stored.map(form.show));
@@ -446,7 +419,13 @@ impl Request<'_> {
                 let live = served_object.as_ref().or(stored);
                 let (mut object, warnings) = match (patch_kind, live) {
                     (PatchKind::Change(form), Some(live)) => {
-                        let patched = patch(schema, live, form, &bytes, options.field_validation)?;
+                        let mut patched = patch(schema, live, form, &bytes, options.field_validation)?;
+                        if form == PatchForm::Strategic
+                            && self.target.sub.is_none()
+                            && self.info.kind == "Service"
+                        {
+                            patched.warnings.extend(lost_ports::warning(live, &bytes, &patched.value));
+                        }
                         (patched.value, patched.warnings)
                     }
                     (PatchKind::Change(_), None) => {
@@ -461,11 +440,9 @@ impl Request<'_> {
                     self.info.strategy.default(&mut object);
                 }
                 let object = self.convert_to_stored(stored, object)?;
-                port_warning =
-                    self.port_warning(stored, &object, "patch", |stored| upstream_merge(stored, &object));
                 Ok(Computed { object, warnings, tracked: is_apply && self.form.is_none() })
             });
-        self.respond(&upstream_ports::add(result, port_warning)?)
+        self.respond(&result?)
     }
 
     fn delete(&self, bytes: &Bytes) -> Result<Response<Body>, ApiError> {

@@ -225,14 +225,26 @@ async fn resource(State(app): AppState, request: Request) -> Response {
     // Read the body before rejecting anything, because a connection with an unread body cannot be reused.
     let body = if parts.method == Method::GET { Ok(Bytes::new()) } else { body::read(body).await };
     let weight = weight::of(&app.shared.api, &parts, body.as_ref().unwrap_or(&Bytes::new()));
-    if weight <= MAX_LIGHT_BYTES {
-        return serve(&app, &parts, body, begun);
+    let parts = Arc::new(parts);
+    let served = if weight <= MAX_LIGHT_BYTES {
+        Ok(serve(&app, &parts, body))
+    } else {
+        let (state, parts) = (Arc::clone(&app), Arc::clone(&parts));
+        app.heavy.run(weight, move || serve(&state, &parts, body)).await
+    };
+    let (mut response, request_info) = match served {
+        Ok(served) => served,
+        Err(error) => return errors::respond(&error, Rendering::default()),
+    };
+    // A write is acknowledged only once it would survive a power loss.
+    if request_info.is_write
+        && response.status().is_success()
+        && let Err(error) = app.shared.api.store.sync().await
+    {
+        response = to_response(&parts, Err(status::store_unavailable(&error.to_string()).into()));
     }
-    let response = app.heavy.run(weight, {
-        let app = Arc::clone(&app);
-        move || serve(&app, &parts, body, begun)
-    });
-    response.await.unwrap_or_else(|error| errors::respond(&error, Rendering::default()))
+    app.metrics.observe(&app.shared.api.registry, &parts, request_info, response.status(), begun.elapsed());
+    response
 }
 
 /// Passes a request to the pod server. Responds with 404 instead if the requested pod or Service does not exist.
@@ -256,8 +268,8 @@ async fn forward_to_pod(
     errors::respond(&status::not_found("", resource, pod_request.name).into(), Rendering::default())
 }
 
-/// Handles a resource request and records its metrics.
-fn serve(app: &App, parts: &Parts, body: Result<Bytes, ApiError>, begun: Instant) -> Response {
+/// Handles a resource request.
+fn serve(app: &App, parts: &Parts, body: Result<Bytes, ApiError>) -> (Response, RequestInfo) {
     let mut request_info = RequestInfo::default();
     let result = resources::serve(&app.shared, parts, body, &mut request_info);
     if parts.method != Method::GET && request_info.resource == app.shared.api.registry.definitions() {
@@ -268,6 +280,5 @@ fn serve(app: &App, parts: &Parts, body: Result<Bytes, ApiError>, begun: Instant
     if let Some(text) = info.and_then(|info| info.strategy.deprecation()) {
         warning::prepend(response.headers_mut(), text);
     }
-    app.metrics.observe(&app.shared.api.registry, parts, request_info, response.status(), begun.elapsed());
-    response
+    (response, request_info)
 }

@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::kinds::crd::CustomResource;
 use super::kinds::generic::Generic;
 use super::resource_info::{ResourceInfo, Scope, SubresourceInfo, Verb};
+use super::schema_defaults::SchemaDefaults;
 use super::table::table_of;
 use super::{View, object};
 use crate::schema::{self, KindSchema};
@@ -180,17 +181,26 @@ struct Version {
     served: bool,
     storage: bool,
     subresources: Value,
-    /// The top-level fields, and whether each field is an object.
-    #[serde(rename = "schema", deserialize_with = "top_level_fields")]
-    fields: Vec<(String, bool)>,
+    #[serde(deserialize_with = "read_schema")]
+    schema: Schema,
 }
 
-fn top_level_fields<'de, D: serde::Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Vec<(String, bool)>, D::Error> {
+/// The parts of a version's schema that the lab reads.
+#[derive(Default, PartialEq)]
+struct Schema {
+    /// The top-level fields, and whether each field is an object.
+    fields: Vec<(String, bool)>,
+    defaults: Option<Arc<SchemaDefaults>>,
+}
+
+fn read_schema<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Schema, D::Error> {
     let schema = Value::deserialize(deserializer)?;
-    let properties = schema["openAPIV3Schema"]["properties"].as_object().into_iter().flatten();
-    Ok(properties.map(|(name, property)| (name.clone(), property["type"] == "object")).collect())
+    let schema = &schema["openAPIV3Schema"];
+    let properties = schema["properties"].as_object().into_iter().flatten();
+    Ok(Schema {
+        fields: properties.map(|(name, property)| (name.clone(), property["type"] == "object")).collect(),
+        defaults: SchemaDefaults::of(schema).map(Arc::new),
+    })
 }
 
 impl Spec {
@@ -206,7 +216,7 @@ impl Spec {
     fn serve(&self, definition: &str, version: &Version) -> &'static ServedVersion {
         let leak = |text: &String| -> &'static str { text.clone().leak() };
         let fields: Vec<_> =
-            version.fields.iter().map(|(name, is_object)| (name.as_str(), *is_object)).collect();
+            version.schema.fields.iter().map(|(name, is_object)| (name.as_str(), *is_object)).collect();
         // LoadBalancerPool is served through its definition, but its schema is built in.
         let built_in = schema::find(&self.group, &version.name, &self.names.kind)
             .filter(|_| self.group == service_api::crds::GROUP);
@@ -216,6 +226,7 @@ impl Spec {
             namespaced: self.scope == "Namespaced",
             has_status: version.subresources.get("status").is_some(),
         };
+        let storage = self.versions.iter().find(|version| version.storage);
         let info = ResourceInfo {
             group: schema.group,
             version: schema.version,
@@ -229,7 +240,12 @@ impl Spec {
             subresources: if generic.has_status { &[SubresourceInfo::STATUS] } else { &[] },
             fields: &[],
             table: table_of(if self.group == service_api::crds::GROUP { schema.kind } else { "" }),
-            strategy: Arc::new(CustomResource { definition: definition.to_owned(), generic }),
+            strategy: Arc::new(CustomResource {
+                definition: definition.to_owned(),
+                generic,
+                defaults: version.schema.defaults.clone().filter(|_| !version.storage),
+                storage_defaults: storage.and_then(|storage| storage.schema.defaults.clone()),
+            }),
             view_of: None,
             review: None,
         };

@@ -13,13 +13,13 @@ pub mod object;
 pub(crate) mod options;
 pub(crate) mod owner_index;
 pub(crate) mod resource_info;
+mod schema_defaults;
 pub(crate) mod selectors;
 pub(crate) mod strategy;
 pub mod table;
 pub(crate) mod target;
 #[cfg(test)]
 pub(crate) mod testing;
-pub(crate) mod upstream_ports;
 pub mod verbs;
 
 use std::collections::HashMap;

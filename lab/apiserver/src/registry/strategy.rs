@@ -147,6 +147,14 @@ pub(crate) trait Strategy: Send + Sync {
         Ok(self.check_update(new, old, sub))
     }
 
+    /// Checks that the objects on which a new object depends exist. This takes precedence over validation.
+    ///
+    /// # Errors
+    /// The reason why the object is forbidden.
+    fn admit_create(&self, _obj: &Value, _tx: &Tx<'_>, _registry: &Registry) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Completes a new object with data from other objects, in the transaction that stores it.
     fn begin_create(&self, _obj: &mut Value, _tx: &mut Tx<'_>, _ctx: &Context<'_>) -> Result<(), ApiError> {
         Ok(())
@@ -189,7 +197,7 @@ pub(crate) trait Strategy: Send + Sync {
         false
     }
 
-    /// Repairs an object that was stored by an older release. Like upstream's decorator, this runs before the object is served or
+    /// Completes a stored object, for example with newer defaults. Like upstream's decorator, this runs before the object is served or
     /// compared. Returns whether the object was changed.
     fn on_read(&self, _obj: &mut Value) -> bool {
         false

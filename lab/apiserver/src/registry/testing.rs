@@ -35,7 +35,6 @@ pub(crate) fn lab(ranges: &[&str]) -> Lab {
     let lab = empty(ranges);
     let settings = bootstrap::Settings {
         service_cidrs: ranges.iter().map(|range| range.parse().unwrap()).collect(),
-        origin: bootstrap::RangeOrigin::Flag,
         node_ports: NodePortRange::default(),
         advertise: "192.168.10.10:6443".parse().unwrap(),
     };

@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::missing_panics_doc, missing_docs, unreachable_pub)]
 
+mod admission;
 mod clients;
 mod collecting;
+mod defaults;
 mod deletes;
 mod lists;
 mod reviews;

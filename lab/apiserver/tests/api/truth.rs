@@ -192,6 +192,23 @@ async fn invalid_resource_versions_are_rejected() {
     assert_eq!(rejected["details"]["causes"][0]["field"], json!("metadata.resourceVersion"));
 }
 
+#[tokio::test]
+async fn ranges_that_no_flag_specifies_are_resumed_from_the_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let defaults = LabConfig { data_dir: Some(dir.path().to_owned()), ..LabConfig::local() };
+    let service_cidrs = ["fd00:96::/112", "10.200.0.0/16"].map(|range| range.parse().unwrap()).into();
+    let node_ports = "20000-20999".parse().unwrap();
+    drop(client_with_config(&LabConfig { service_cidrs, node_ports, ..defaults.clone() }));
+    let client =
+        client_with_config(&LabConfig { resume_service_cidrs: true, resume_node_ports: true, ..defaults });
+    let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack"});
+    let created = client.post(SERVICES, &service("a", spec)).await;
+    assert_eq!(created.headers.get("warning"), None);
+    let spec = &created.expect(201)["spec"];
+    assert_eq!(spec["ipFamilies"], json!(["IPv6", "IPv4"]));
+    assert!((20000..21000).contains(&spec["ports"][0]["nodePort"].as_u64().unwrap()), "{spec}");
+}
+
 /// If `--service-cluster-ip-range` differs from the stored ranges, the lab keeps the stored ranges. It reports the difference in its
 /// readiness check and in warnings.
 #[tokio::test]

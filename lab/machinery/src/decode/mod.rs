@@ -15,7 +15,7 @@ use crate::schema::KindSchema;
 
 mod cursor;
 mod foreign;
-mod quantity;
+pub mod quantity;
 pub mod scan;
 pub(crate) mod time;
 pub(crate) mod typed;

@@ -25,7 +25,7 @@ const BINARY_SUFFIXES: [(&str, u32); 6] =
 /// Returns the canonical form of `text`, or Go's error.
 ///
 /// If the value overflows a 128-bit integer when it is expressed in nano units, it is returned as it was written.
-pub(super) fn canonical(text: &str) -> Result<String, &'static str> {
+pub fn canonical(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let (sign, body) = match text.as_bytes().first() {
         Some(b'-') => ("-", &text[1..]),
@@ -46,6 +46,15 @@ pub(super) fn canonical(text: &str) -> Result<String, &'static str> {
     let (exponent, scientific) = parse_exponent(suffix).ok_or(FORMAT_ERROR)?;
     Ok(canonical_decimal(whole, fraction, exponent, scientific)
         .map_or_else(|| text.to_owned(), |s| signed(sign, s)))
+}
+
+/// Returns the value of a canonical quantity without its fraction. Returns `None` if the quantity is invalid or too large.
+pub fn whole_units(text: &str) -> Option<i128> {
+    let (digits, suffix) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    if let Some((_, bits)) = BINARY_SUFFIXES.iter().find(|(s, _)| *s == suffix) {
+        return digits.parse::<i128>().ok()?.checked_mul(1 << bits);
+    }
+    Some(nanos(digits, "", parse_exponent(suffix)?.0)? / 1_000_000_000)
 }
 
 fn signed(sign: &str, text: String) -> String {

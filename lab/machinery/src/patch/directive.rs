@@ -1,4 +1,4 @@
-//! The directives, list item identities and errors of strategic merge patches.
+//! The directives and errors of strategic merge patches.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::Value;
@@ -20,9 +20,6 @@ pub(super) enum PatchError {
     /// A list of lists.
     #[error("lists of lists are not supported")]
     ListOfLists,
-    /// The target of a change is unclear, because several items have the same merge key.
-    #[error("{0}")]
-    Ambiguous(String),
     /// Any other error. Upstream reports these as internal errors.
     #[error("{detail}")]
     Other {
@@ -52,7 +49,6 @@ impl PatchError {
         match self {
             PatchError::Format(message) => bad_request(message),
             PatchError::ListOfLists => not_applicable(),
-            PatchError::Ambiguous(message) => bad_request(message),
             PatchError::Other { path, detail } => {
                 let name = live["metadata"]["name"].as_str().unwrap_or_default();
                 let fault = PatchFieldError {
@@ -66,19 +62,6 @@ impl PatchError {
     }
 }
 
-/// The identities of the items in three lists: the list in the stored (live) object, the list in the patch, and the `$setElementOrder`
-/// list. An identity is a string that is derived from the item's merge key. Items with the same identity are merged.
-#[derive(Debug, Default)]
-pub(super) struct Identities {
-    /// The identities of the live items.
-    pub(super) live_ids: Vec<String>,
-    /// The identities of the patch's items, in order. A delete directive may have several identities, because it may match several live
-    /// items.
-    pub(super) patch_ids: Vec<Vec<String>>,
-    /// The identities of the items of the `$setElementOrder` list.
-    pub(super) order: Vec<String>,
-}
-
 /// Returns the error for an item that is missing the merge key of its list.
 pub(super) fn missing_merge_key(item: &Value, key: &str) -> PatchError {
     PatchError::other(format!("map: {} does not contain declared merge key: {key}", go::text(item)))
@@ -87,11 +70,6 @@ pub(super) fn missing_merge_key(item: &Value, key: &str) -> PatchError {
 /// Returns whether the item is the directive that replaces the list.
 pub(super) fn is_replace(item: &Value) -> bool {
     item.get(DIRECTIVE).and_then(Value::as_str) == Some("replace")
-}
-
-/// Returns whether the item is a directive that deletes the matching items.
-pub(super) fn is_delete(item: &Value) -> bool {
-    item.get(DIRECTIVE).and_then(Value::as_str) == Some("delete")
 }
 
 #[cfg(test)]

@@ -10,12 +10,10 @@ use crate::schema::KindSchema;
 
 pub mod apply;
 mod directive;
-mod displaced;
 mod go;
 mod json;
 mod merge;
 mod operations;
-mod ports;
 mod strategic;
 mod structured;
 
@@ -28,15 +26,6 @@ pub enum PatchForm {
     Merge,
     /// `application/strategic-merge-patch+json`.
     Strategic,
-}
-
-/// Whose rules merge a list of ports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PortRules {
-    /// The rules of the modules `ports` and `displaced`.
-    Lab,
-    /// kube-apiserver's rules, which treat ports like the items of any other list.
-    Upstream,
 }
 
 /// Applies a patch to `live` and decodes the result as `kind`.
@@ -71,24 +60,6 @@ pub fn patch(
     Ok(decoded)
 }
 
-/// Returns the object, without `managedFields`, or the error that kube-apiserver would compute from a strategic merge patch. Returns `None`
-/// if the patch mentions no ports, because [`patch`] then has the same result.
-pub fn strategic_as_upstream(
-    kind: &'static KindSchema,
-    live: &Value,
-    body: &[u8],
-) -> Option<Result<Value, Box<Status>>> {
-    let validation = FieldValidation::Ignore;
-    let (patch, _) = strategic::read(body, validation).ok()?;
-    patch.to_string().contains("ports").then(|| {
-        let patched =
-            strategic::apply(kind, &clone_without_managed_fields(live), patch, PortRules::Upstream)?;
-        let decoded =
-            decode_patched(kind, &patched, Vec::new(), validation, &|_| String::new(), ToString::to_string)?;
-        Ok(decoded.value)
-    })
-}
-
 const MANAGED_FIELDS: &str = "managedFields";
 
 fn apply_and_decode(
@@ -112,7 +83,7 @@ fn apply_and_decode(
         PatchForm::Strategic => {
             let (patch, duplicates) = strategic::read(body, validation)?;
             let format_object = |_: &Value| go::text(&serde_json::from_slice(body).unwrap_or_default());
-            let patched = strategic::apply(kind, live, patch, PortRules::Lab)?;
+            let patched = strategic::apply(kind, live, patch)?;
             decode_patched(
                 kind,
                 &patched,

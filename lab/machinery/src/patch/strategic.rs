@@ -5,10 +5,10 @@ use std::collections::{HashMap, HashSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::{Map, Value};
 
-use super::directive::{DIRECTIVE, Identities, PatchError, is_replace, missing_merge_key};
-use super::{PortRules, go, go_kind, ports};
+use super::directive::{DIRECTIVE, PatchError, is_replace, missing_merge_key};
+use super::{go, go_kind};
 use crate::decode::{self, FieldValidation, bad_request, typed, whole_floats_to_integers};
-use crate::schema::{Field, KindSchema, ListKind, Scalar, Type};
+use crate::schema::{Field, KindSchema, Scalar, Type};
 
 const RETAIN_KEYS: &str = "$retainKeys";
 const DELETE_PREFIX: &str = "$deleteFromPrimitiveList/";
@@ -38,21 +38,12 @@ pub(super) fn read(body: &[u8], validation: FieldValidation) -> Result<(Value, V
 /// Applies a patch to a copy of `live`.
 ///
 /// # Errors
-/// Returns 400 for a malformed directive or a change that could refer to several ports, 422 for a list of lists, and 422 with the field's
-/// path for any other error.
-pub(super) fn apply(
-    kind: &'static KindSchema,
-    live: &Value,
-    patch: Value,
-    port_rules: PortRules,
-) -> Result<Value, Box<Status>> {
+/// Returns 400 for a malformed directive, 422 for a list of lists, and 422 with the field's path for any other error.
+pub(super) fn apply(kind: &'static KindSchema, live: &Value, patch: Value) -> Result<Value, Box<Status>> {
     let mut patched = live.as_object().cloned().unwrap_or_default();
-    let Value::Object(mut patch) = patch else { return Ok(live.clone()) };
-    if port_rules == PortRules::Lab {
-        ports::rebuild_shared_ports(kind, &patched, &mut patch);
-    }
+    let Value::Object(patch) = patch else { return Ok(live.clone()) };
     let fields = ObjectSchema::Struct(kind.root());
-    merge_map(&fields, &mut patched, patch, port_rules).map_err(|error| error.status(kind, live))?;
+    merge_map(&fields, &mut patched, patch).map_err(|error| error.status(kind, live))?;
     Ok(Value::Object(patched))
 }
 
@@ -95,22 +86,15 @@ impl ObjectSchema<'static> {
 struct ListRule {
     /// The merge key. With `None`, the patch replaces the list. With an empty key, the list is merged as a set of scalars.
     key: Option<&'static str>,
-    /// Whether items are identified by their protocol in addition to the key.
-    by_protocol: bool,
     items: ObjectSchema<'static>,
 }
 
 impl ListRule {
     fn for_field(field: Option<&'static Field>) -> Self {
-        let Some(field) = field else {
-            return ListRule { key: None, by_protocol: false, items: ObjectSchema::Unknown };
-        };
-        let Type::List(list) = &field.ty else {
-            return ListRule { key: None, by_protocol: false, items: ObjectSchema::Unknown };
-        };
-        let by_protocol = matches!((&list.kind, field.merge.key), (ListKind::Map(keys), Some(key))
-            if keys.len() == 2 && keys.contains(&key) && keys.contains(&"protocol"));
-        ListRule { key: field.merge.key, by_protocol, items: ObjectSchema::for_type(&list.item) }
+        match field.map(|field| (field.merge.key, &field.ty)) {
+            Some((key, Type::List(list))) => ListRule { key, items: ObjectSchema::for_type(&list.item) },
+            _ => ListRule { key: None, items: ObjectSchema::Unknown },
+        }
     }
 }
 
@@ -118,7 +102,6 @@ fn merge_map(
     fields: &ObjectSchema<'static>,
     original: &mut Map<String, Value>,
     mut patch: Map<String, Value>,
-    port_rules: PortRules,
 ) -> Result<(), PatchError> {
     if let Some(directive) = patch.get(DIRECTIVE) {
         match directive.as_str() {
@@ -133,7 +116,7 @@ fn merge_map(
     }
     retain_keys(original, &mut patch)?;
     check_list_directives(fields, &patch)?;
-    merge_ordered_lists(fields, original, &mut patch, port_rules)?;
+    merge_ordered_lists(fields, original, &mut patch)?;
     for (key, value) in patch {
         let (key, is_delete_directive) = match key.strip_prefix(DELETE_PREFIX) {
             Some(key) => (key.to_owned(), true),
@@ -145,7 +128,7 @@ fn merge_map(
         }
         match (original.get_mut(&key), value) {
             (Some(Value::Object(live_value)), Value::Object(patch_value)) => {
-                merge_map(&fields.child(&key), live_value, patch_value, port_rules)
+                merge_map(&fields.child(&key), live_value, patch_value)
                     .map_err(|error| error.prepend_field(&key))?;
             }
             (Some(Value::Array(live_value)), Value::Array(patch_value)) => {
@@ -154,7 +137,7 @@ fn merge_map(
                     let to_delete: HashSet<String> = patch_value.iter().map(ToString::to_string).collect();
                     live_value.retain(|item| !to_delete.contains(&item.to_string()));
                 } else if rule.key.is_some() {
-                    let merged = merge_list(&rule, std::mem::take(live_value), patch_value, None, port_rules);
+                    let merged = merge_list(&rule, std::mem::take(live_value), patch_value, None);
                     *live_value = merged.map_err(|error| error.prepend_field(&key))?;
                 } else {
                     *live_value = patch_value;
@@ -240,7 +223,6 @@ fn merge_ordered_lists(
     fields: &ObjectSchema<'static>,
     original: &mut Map<String, Value>,
     patch: &mut Map<String, Value>,
-    port_rules: PortRules,
 ) -> Result<(), PatchError> {
     let directives: Vec<String> = patch.keys().filter(|key| key.starts_with(ORDER_PREFIX)).cloned().collect();
     for directive in directives {
@@ -267,7 +249,7 @@ fn merge_ordered_lists(
             }
             (None, Some(patch_items)) => patch_items.into_iter().filter_map(without_directives).collect(),
             (Some(live_items), patch_items) if rule.key.is_some() => {
-                merge_list(&rule, live_items, patch_items.unwrap_or_default(), Some(&order), port_rules)
+                merge_list(&rule, live_items, patch_items.unwrap_or_default(), Some(&order))
                     .map_err(|error| error.prepend_field(&key))?
             }
             (Some(live_items), patch_items) => patch_items.unwrap_or(live_items),
@@ -288,7 +270,6 @@ fn merge_list(
     live_items: Vec<Value>,
     patch_items: Vec<Value>,
     order: Option<&[Value]>,
-    port_rules: PortRules,
 ) -> Result<Vec<Value>, PatchError> {
     let all_items = live_items.iter().chain(&patch_items);
     if all_items.clone().any(Value::is_array) {
@@ -304,47 +285,30 @@ fn merge_list(
             go_kind(other)
         )));
     }
-    let resolved = if rule.by_protocol && port_rules == PortRules::Lab {
-        ports::resolve(key, &live_items, &patch_items, order)?
-    } else {
-        identities_by_key(key, &live_items, &patch_items, order)?
-    };
-    merge_items(rule, live_items, patch_items, order, resolved, port_rules)
+    merge_items(rule, key, live_items, patch_items, order)
 }
 
-fn identities_by_key(
-    key: &str,
-    live_items: &[Value],
-    patch_items: &[Value],
-    order: Option<&[Value]>,
-) -> Result<Identities, PatchError> {
-    let id =
-        |item: &Value| item.get(key).map(ToString::to_string).ok_or_else(|| missing_merge_key(item, key));
-    Ok(Identities {
-        // Live items without the key match nothing.
-        live_ids: live_items
-            .iter()
-            .map(|item| item.get(key).map(ToString::to_string).unwrap_or_default())
-            .collect(),
-        patch_ids: patch_items
-            .iter()
-            .map(|item| if is_replace(item) { Ok(Vec::new()) } else { id(item).map(|id| vec![id]) })
-            .collect::<Result<_, _>>()?,
-        order: order.unwrap_or_default().iter().map(id).collect::<Result<_, _>>()?,
-    })
-}
-
+/// Merges lists of maps by `key` alone. As in upstream, ports that share a number are not told apart by their protocol.
 fn merge_items(
     rule: &ListRule,
+    key: &str,
     live_items: Vec<Value>,
     patch_items: Vec<Value>,
     order: Option<&[Value]>,
-    ids: Identities,
-    port_rules: PortRules,
 ) -> Result<Vec<Value>, PatchError> {
+    let id_of =
+        |item: &Value| item.get(key).map(ToString::to_string).ok_or_else(|| missing_merge_key(item, key));
+    let patch_ids: Vec<String> = patch_items
+        .iter()
+        .map(|item| if is_replace(item) { Ok(String::new()) } else { id_of(item) })
+        .collect::<Result<_, _>>()?;
+    let order_ids: Vec<String> = order.unwrap_or_default().iter().map(id_of).collect::<Result<_, _>>()?;
     let live_count = live_items.len();
-    let mut items: Vec<Option<Item>> =
-        ids.live_ids.into_iter().zip(live_items).map(|(id, value)| Some(Item { id, value })).collect();
+    // Live items without the key match nothing.
+    let mut items: Vec<Option<Item>> = live_items
+        .into_iter()
+        .map(|value| Some(Item { id: id_of(&value).unwrap_or_default(), value }))
+        .collect();
     let mut position: HashMap<String, usize> = HashMap::new();
     for (at, item) in items.iter().enumerate() {
         if let Some(item) = item {
@@ -354,12 +318,12 @@ fn merge_items(
     let mut to_merge: Vec<(String, Map<String, Value>)> = Vec::new();
     let mut deleted: HashSet<String> = HashSet::new();
     let mut replaced = false;
-    for (item, ids) in patch_items.into_iter().zip(ids.patch_ids) {
+    for (item, id) in patch_items.into_iter().zip(patch_ids) {
         let Value::Object(map) = item else { continue };
         match map.get(DIRECTIVE).map(|d| (d.as_str(), d)) {
-            None => to_merge.push((ids.into_iter().next().unwrap_or_default(), map)),
+            None => to_merge.push((id, map)),
             Some((Some("replace"), _)) => replaced = true,
-            Some((Some("delete"), _)) => deleted.extend(ids),
+            Some((Some("delete"), _)) => deleted.extend([id]),
             Some((Some("merge"), _)) => {
                 return Err(PatchError::other("merging lists cannot yet be specified in the patch"));
             }
@@ -373,18 +337,18 @@ fn merge_items(
     if replaced {
         let own_order: Vec<String> = to_merge.iter().map(|(id, _)| id.clone()).collect();
         let item = |(id, map)| Some(Item { id, value: without_directives(Value::Object(map))? });
-        return Ok(order_items(to_merge.into_iter().filter_map(item).collect(), &ids.order, &own_order));
+        return Ok(order_items(to_merge.into_iter().filter_map(item).collect(), &order_ids, &own_order));
     }
     let remaining_count = items.iter().flatten().count();
     if let Some(order) = order {
-        check_order(&to_merge, order, rule.key.unwrap_or_default())?;
+        check_order(&to_merge, order, key)?;
     }
     let patch_order: Vec<String> =
-        if order.is_some() { ids.order } else { to_merge.iter().map(|(id, _)| id.clone()).collect() };
+        if order.is_some() { order_ids } else { to_merge.iter().map(|(id, _)| id.clone()).collect() };
     for (id, map) in to_merge {
         let at = position.get(&id).copied();
         if let Some(Some(Item { value: Value::Object(live_map), .. })) = at.and_then(|at| items.get_mut(at)) {
-            merge_map(&rule.items, live_map, map, port_rules)?;
+            merge_map(&rule.items, live_map, map)?;
         } else {
             position.insert(id.clone(), items.len());
             items.push(without_directives(Value::Object(map)).map(|value| Item { id, value }));

@@ -85,6 +85,23 @@ fn deployment(replicas: i64, annotations: &Value) -> Value {
     })
 }
 
+#[tokio::test]
+async fn a_workload_gets_its_pods_once_its_service_account_exists() {
+    let cluster = TestCluster::start(1);
+    let mut deployment = deployment(2, &no_delay_annotations());
+    deployment["spec"]["template"]["spec"]["serviceAccountName"] = json!("late");
+    cluster.user.create(DEPLOYMENTS, "default", &deployment).unwrap();
+    let has_failed = |all: &[Value]| all[0]["status"]["conditions"][2]["type"] == "ReplicaFailure";
+    cluster.wait_until(DEPLOYMENTS, "the failure", has_failed).await;
+    assert_eq!(cluster.user.list(PODS, None), [] as [Value; 0]);
+    cluster
+        .user
+        .create(crate::local::SERVICE_ACCOUNTS, "default", &json!({"metadata": {"name": "late"}}))
+        .unwrap();
+    cluster.wait_until(PODS, "two pods", |pods| pods.len() == 2).await;
+    cluster.wait_until(DEPLOYMENTS, "the end of the failure", |all| !has_failed(all)).await;
+}
+
 fn no_delay_annotations() -> Value {
     json!({
         "lab.service-controller-manager.io/start-after": "0s", "lab.service-controller-manager.io/ends-after": "0s",

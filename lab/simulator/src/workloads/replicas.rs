@@ -106,6 +106,11 @@ fn status(set: &Value, active_pods: &[&Value]) -> Value {
     out
 }
 
+/// Returns the condition that says why a ReplicaSet cannot create its pods.
+pub(super) fn failure(set: &Value) -> Option<&Value> {
+    set["status"]["conditions"].as_array()?.iter().find(|condition| condition["type"] == "ReplicaFailure")
+}
+
 /// Returns a new pod from a ReplicaSet's template.
 pub(crate) fn pod(set: &Value) -> Value {
     let mut metadata = json!({});

@@ -260,10 +260,15 @@ fn status(deployment: &Value, current: Option<&Value>, sets: &[Value], now: &str
     } else {
         ("MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
     };
-    out["conditions"] = json!([
+    let mut conditions = vec![
         condition(deployment, "Available", has_minimum_availability, availability.0, availability.1, now),
         condition(deployment, "Progressing", true, progress.0, &progress.1, now),
-    ]);
+    ];
+    if let Some(failure) = current.into_iter().chain(sets).find_map(super::replicas::failure) {
+        let message = failure["message"].as_str().unwrap_or_default();
+        conditions.push(condition(deployment, "ReplicaFailure", true, "FailedCreate", message, now));
+    }
+    out["conditions"] = conditions.into();
     out
 }
 

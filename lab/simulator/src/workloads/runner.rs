@@ -13,7 +13,7 @@ use super::direct::{daemon_set, job, stateful_set};
 use super::replicas;
 use super::rollout::{self, COLLISIONS, REVISION};
 use crate::events::{self, EventSubject};
-use crate::local::{DEPLOYMENTS, GroupResource, Local, NODES, PODS, REPLICA_SETS};
+use crate::local::{DEPLOYMENTS, GroupResource, Local, NODES, PODS, REPLICA_SETS, SERVICE_ACCOUNTS};
 use crate::registry::error::ApiError;
 use crate::registry::object::{is_deleting, meta, parse, time_text};
 use crate::store::{Event, EventType, Stored};
@@ -40,6 +40,7 @@ pub(crate) async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result
         let (daemon_sets, mut daemon_watch) = local.list_and_watch(DAEMON_SETS)?;
         let (jobs, mut job_watch) = local.list_and_watch(JOBS)?;
         let (_, mut node_watch) = local.list_and_watch(NODES)?;
+        let (_, mut account_watch) = local.list_and_watch(SERVICE_ACCOUNTS)?;
         let mut queues = Queues::default();
         for (kind, objects) in [
             (DEPLOYMENTS, &deployments),
@@ -64,6 +65,7 @@ pub(crate) async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result
                 batch = daemon_watch.next_batch() => batch.map(|events| queues.handle_events(DAEMON_SETS, &events)),
                 batch = job_watch.next_batch() => batch.map(|events| queues.handle_events(JOBS, &events)),
                 batch = node_watch.next_batch() => batch.map(|_| queues.enqueue_daemon_sets(local)),
+                batch = account_watch.next_batch() => batch.map(|events| queues.handle_account_events(local, &events)),
             };
             // A watch has fallen too far behind, so relist.
             if watch_result.is_err() {
@@ -89,6 +91,25 @@ impl Queues {
         for set in local.list(DAEMON_SETS, None) {
             self.pod_owners
                 .insert((DAEMON_SETS, (meta(&set, "namespace").to_owned(), meta(&set, "name").to_owned())));
+        }
+    }
+
+    /// Enqueues the workloads whose pods use a ServiceAccount that has just been created.
+    fn handle_account_events(&mut self, local: &Local, events: &[Arc<Event>]) {
+        for account in events.iter().filter(|event| event.ty == EventType::Added).map(|event| &event.object) {
+            for kind in [REPLICA_SETS, STATEFUL_SETS, DAEMON_SETS, JOBS] {
+                let mut owners = local.list(kind, Some(&account.namespace));
+                owners
+                    .retain(|owner| owner["spec"]["template"]["spec"]["serviceAccountName"] == *account.name);
+                let keys = owners
+                    .iter()
+                    .map(|owner| (account.namespace.to_string(), meta(owner, "name").to_owned()));
+                if kind == REPLICA_SETS {
+                    self.sets.extend(keys);
+                } else {
+                    self.pod_owners.extend(keys.map(|key| (kind, key)));
+                }
+            }
         }
     }
 
@@ -312,16 +333,22 @@ impl Runner<'_> {
         let Some(set) = self.local.get(REPLICA_SETS, namespace, name) else { return Ok(()) };
         let pods = self.claim_objects(PODS, &set, "ReplicaSet", orphans)?;
         let siblings = if replicas::is_too_large(&set, &pods) { self.sibling_pods(&set) } else { Vec::new() };
-        let plan = replicas::plan(&set, &pods, &siblings);
+        let mut plan = replicas::plan(&set, &pods, &siblings);
         let subject = EventSubject { object: &set, component: "replicaset-controller", host: "" };
         self.check_size(&subject)?;
-        for _ in 0..plan.create {
-            self.create_pod(&subject, &replicas::pod(&set))?;
+        let created = (0..plan.create).try_for_each(|_| self.create_pod(&subject, &replicas::pod(&set)));
+        if let Err(error) = &created {
+            // The first failure stays. A message can quote a generated name, and each new message would trigger another reconcile.
+            let failure = replicas::failure(&set).cloned().unwrap_or_else(|| {
+                json!({"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate", "message": error.to_string(),
+                    "lastTransitionTime": time_text(Timestamp::now())})
+            });
+            plan.status["conditions"] = json!([failure]);
         }
         for pod in &plan.delete {
             self.delete_pod(&subject, pod)?;
         }
-        self.write_status(REPLICA_SETS, &set, &plan.status)
+        self.write_status(REPLICA_SETS, &set, &plan.status).and(created)
     }
 
     /// The pods of the other ReplicaSets of the same Deployment.

@@ -1,9 +1,10 @@
-//! Tests the store on a disk that is slow or rejects a transaction. The tests call `Store::trouble`, which returns the reason why the
+//! Tests the store on a disk that is slow or rejects a transaction. The tests call `Store::failure`, which returns the reason why the
 //! store is not writable.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::poll;
+use tokio::sync::oneshot;
 
 use super::*;
 use crate::{backend::Backend, pending::Pending, state::State, tx::Workspace};
@@ -28,6 +29,14 @@ impl Backend for FakeDisk {
         self.0.commit_attempts.fetch_add(1, Ordering::SeqCst);
         drop(self.0.commit_gate.lock());
         self.check_space()
+    }
+
+    fn sync(&self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        if self.check_space().is_ok() {
+            sender.send(()).unwrap();
+        }
+        receiver
     }
 
     fn recover(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError> {
@@ -111,6 +120,7 @@ async fn a_write_that_the_disk_rejects_has_no_effect() {
     // While the disk is full, the store reports the problem and rejects writes immediately. Reads continue.
     assert!(store.failure().unwrap().contains("no space left"), "{:?}", store.failure());
     let retried = store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
+    assert!(matches!(store.sync().await, Err(StoreError::Failed { .. })));
     assert!(matches!(retried, Err(WriteError::Storage(_))));
     assert_eq!(snapshot(&store), before);
 

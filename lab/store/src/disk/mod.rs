@@ -9,8 +9,8 @@
 //! DIR/objects.fresh/, DIR/objects.failed/   only while a failed database is being replaced (see `recover`)
 //! ```
 //!
-//! Every transaction is passed to the operating system before it is acknowledged, so a process crash loses nothing. A background thread
-//! syncs the data about once a second, which makes it durable against a power loss.
+//! A commit passes the transaction to the operating system, so a process crash loses nothing. A background thread makes the data durable
+//! against a power loss (see `sync`).
 
 mod backup;
 mod directory;
@@ -31,6 +31,7 @@ use fjall::{
     config::{CompressionPolicy, FilterPolicy, FilterPolicyEntry},
 };
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use self::{
     backup::Backup,
@@ -44,7 +45,6 @@ use super::{
     backend::{Backend, Loaded},
     error::StoreError,
     failure::FailureState,
-    options::Sync,
     pending::Pending,
     types::{EventType, Stored},
 };
@@ -69,7 +69,6 @@ pub(super) struct Disk {
     database: Option<(Database, Keyspace)>,
     summary: Summary,
     head_file: Arc<Mutex<HeadFile>>,
-    sync: Sync,
     syncer: Syncer,
     failure_state: Arc<FailureState>,
     /// This field is declared last, so that the lock is released after everything else is closed.
@@ -89,7 +88,6 @@ impl Disk {
     pub(super) fn open(
         path: &Path,
         names: &[String],
-        sync: Sync,
         first_revision: u64,
         failure_state: &Arc<FailureState>,
         accept_object: &mut dyn FnMut(Loaded) -> Result<(), String>,
@@ -122,16 +120,8 @@ impl Disk {
         let Contents { database, objects, .. } = contents;
         let database = Some((database, objects));
         let failure_state = Arc::clone(failure_state);
-        let disk = Self {
-            resource_names: names,
-            database,
-            summary,
-            head_file,
-            sync,
-            syncer,
-            failure_state,
-            directory,
-        };
+        let disk =
+            Self { resource_names: names, database, summary, head_file, syncer, failure_state, directory };
         Ok(Opened { revision: summary.revision, disk })
     }
 }
@@ -177,9 +167,6 @@ impl Backend for Disk {
         let mut summary = self.summary;
         summary.revision = revision;
         let mut batch = database.batch();
-        if self.sync == Sync::Always {
-            batch = batch.durability(Some(PersistMode::SyncData));
-        }
         for Pending { event, superseded, .. } in changes {
             let object = &event.object;
             let name = &self.resource_names[usize::from(object.resource.0)];
@@ -203,6 +190,10 @@ impl Backend for Disk {
         self.summary = summary;
         self.record_committed();
         Ok(())
+    }
+
+    fn sync(&self) -> oneshot::Receiver<()> {
+        self.syncer.request()
     }
 
     fn recover(&mut self, objects: &[Arc<Stored>], revision: u64) -> Result<(), StoreError> {
@@ -234,9 +225,6 @@ impl Disk {
         let mut head_file = self.head_file.lock();
         head_file.head.committed = self.summary.revision;
         head_file.head.digest = self.summary.digest;
-        if self.sync == Sync::Always {
-            head_file.head.synced = self.summary.revision;
-        }
         if let Err(error) = head_file.write() {
             tracing::error!(%error, "failed to update the head file; loss of later writes would go undetected");
         }

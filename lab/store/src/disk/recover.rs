@@ -1,7 +1,7 @@
 //! Recovers from a disk failure by replacing the failed database with a new one that is written from memory.
 //!
 //! The contents of a failed database are unknown, and parts of a rejected transaction may still reach the disk. Memory holds exactly the
-//! acknowledged writes, so nothing of the old database is reused.
+//! committed writes, so nothing of the old database is reused.
 
 use std::{path::Path, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! A background thread syncs the committed data about once a second, without blocking writers. This module also records disk failures.
+//! A background thread syncs the committed data on request, and otherwise once a second. It does not block writers, and all requests that
+//! arrive during one sync share the next. This module also records disk failures.
 
 use std::{
     fs::File,
@@ -6,10 +7,11 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use parking_lot::{Condvar, Mutex};
+use tokio::sync::oneshot;
 
 use super::{backup::journals, head::HeadFile};
 use crate::{error::StoreError, failure::FailureState};
@@ -32,6 +34,8 @@ struct SyncState {
 #[derive(Default)]
 struct State {
     stopping: bool,
+    /// The requests that the next sync answers.
+    requests: Vec<oneshot::Sender<()>>,
     /// The first disk failure. After it, durability cannot be guaranteed, so all writes are rejected.
     failure: Option<String>,
 }
@@ -57,6 +61,17 @@ impl Syncer {
             })
             .map_err(|error| StoreError::io(&shared.database_path, "sync", error))?;
         Ok(Self { shared, thread: Some(thread) })
+    }
+
+    /// Requests a sync of everything that was committed so far. See [`crate::backend::Backend::sync`].
+    pub(super) fn request(&self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        let mut state = self.shared.state.lock();
+        if !state.stopping && state.failure.is_none() {
+            state.requests.push(sender);
+            self.shared.wake.notify_all();
+        }
+        receiver
     }
 
     /// Records that `action` (such as "write") failed, so that later writes are rejected. Returns the failure as a `StoreError`.
@@ -93,37 +108,54 @@ impl SyncState {
 }
 
 fn run(shared: &SyncState, head_file: &Mutex<HeadFile>) {
+    let (mut head_synced_at, mut is_head_dirty) = (Instant::now(), false);
     loop {
-        {
+        let requests = {
             let mut state = shared.state.lock();
-            if !state.stopping && state.failure.is_none() {
+            if !state.stopping && state.failure.is_none() && state.requests.is_empty() {
                 shared.wake.wait_for(&mut state, INTERVAL);
             }
+            let requests = std::mem::take(&mut state.requests);
             if state.stopping || state.failure.is_some() {
                 return;
             }
+            requests
+        };
+        match sync_committed(&shared.database_path, head_file) {
+            Ok(has_synced) => is_head_dirty |= has_synced,
+            Err(error) => {
+                shared.record_failure(&error);
+                continue;
+            }
         }
-        if let Err(error) = sync_once(&shared.database_path, head_file) {
-            shared.record_failure(&error);
+        for request in requests {
+            // The client may have disconnected.
+            let _ = request.send(());
+        }
+        // The head only serves to detect damage, and may lag behind the database. So no request waits for its sync.
+        if is_head_dirty && head_synced_at.elapsed() >= INTERVAL {
+            (head_synced_at, is_head_dirty) = (Instant::now(), false);
+            if let Err(error) = sync_head(&shared.database_path, head_file) {
+                shared.record_failure(&error);
+            }
         }
     }
 }
 
-/// Syncs everything that was committed so far, and records that in the head file.
-fn sync_once(database_path: &Path, head_file: &Mutex<HeadFile>) -> Result<(), StoreError> {
-    let (target, handle) = {
-        let head_file = head_file.lock();
-        if head_file.head.committed == head_file.head.synced {
-            return Ok(());
-        }
-        (head_file.head.committed, head_file.handle()?)
-    };
-    sync_journals(database_path).map_err(|error| StoreError::io(database_path, "sync", error))?;
-    {
-        let mut head_file = head_file.lock();
-        head_file.head.synced = head_file.head.synced.max(target);
-        head_file.write()?;
+/// Syncs everything that was committed so far, and records that in the head file. Returns `false` if nothing had to be synced.
+fn sync_committed(database_path: &Path, head_file: &Mutex<HeadFile>) -> Result<bool, StoreError> {
+    let head = head_file.lock().head;
+    if head.committed == head.synced {
+        return Ok(false);
     }
+    sync_journals(database_path).map_err(|error| StoreError::io(database_path, "sync", error))?;
+    let mut head_file = head_file.lock();
+    head_file.head.synced = head.committed;
+    head_file.write().map(|()| true)
+}
+
+fn sync_head(database_path: &Path, head_file: &Mutex<HeadFile>) -> Result<(), StoreError> {
+    let handle = head_file.lock().handle()?;
     handle.sync_data().map_err(|error| StoreError::io(database_path, "sync", error))
 }
 

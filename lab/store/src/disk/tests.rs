@@ -192,6 +192,23 @@ fn an_unsupported_database_format_is_distinguished_from_corruption(
     assert_eq!(file_contents(directory.path()), before);
 }
 
+#[tokio::test]
+async fn a_sync_covers_every_committed_write() {
+    let directory = TempDir::new().unwrap();
+    let store = open(directory.path()).unwrap();
+    for round in 0..3 {
+        let write = async |n: u32| {
+            put(&store, &format!("p{round}-{n}"), 100);
+            store.sync().await.unwrap();
+        };
+        futures::future::join_all((0..8).map(write)).await;
+        let head = HeadFile::open(&directory.path().join("head")).unwrap().unwrap().head;
+        assert_eq!(head.synced, store.revision());
+    }
+    store.close().unwrap();
+    assert!(matches!(store.sync().await, Err(StoreError::Closed)));
+}
+
 #[test]
 fn finding_no_journal_to_sync_is_an_error() {
     let directory = directory_after_kill(1);

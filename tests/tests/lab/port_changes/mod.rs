@@ -1,5 +1,4 @@
-//! Sends the same changes of ports to the lab and to kube-apiserver. Unless a listed rule rejects a change, the lab must warn exactly
-//! if the servers end differently.
+//! Sends the same changes of ports to the lab and to kube-apiserver. Both must reject a change, or store the same ports.
 //!
 //! `PORT_SEEDS` selects the seeds. After a difference, the object is deleted from both servers and starts again.
 
@@ -21,7 +20,7 @@ use service_tests::{
 };
 
 use clients::{Clients, Write};
-use manifest::{labels, ports};
+use manifest::ports;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const OBJECTS: u16 = 40;
@@ -142,7 +141,7 @@ impl Experiment {
             send(&self.servers[0], write.body.clone()),
             send(&self.servers[1], lab_body.to_string())
         );
-        let verdict = judge(tool, &old, &object.manifest, &real, &lab);
+        let verdict = judge(&old, &real, &lab);
         if let Err(fault) = verdict {
             let describe = |response: &HttpResponse| {
                 let body = response.json();
@@ -163,10 +162,10 @@ impl Experiment {
         if object.stored.is_some() {
             *self.counts.entry((tool, verdict.unwrap_or_else(|fault| fault))).or_default() += 1;
         }
-        if verdict == Ok("agreed") && real.code < 300 {
+        if verdict.is_ok() && real.code < 300 {
             object.stored = Some([real.json(), lab.json()]);
         }
-        verdict == Ok("agreed")
+        verdict.is_ok()
     }
 
     async fn delete(&self, object: &mut Object) {
@@ -208,52 +207,21 @@ fn result(old: &Value, response: &HttpResponse) -> Option<Vec<Value>> {
 }
 
 /// Returns the kind of outcome, or the lab's fault.
-fn judge(
-    tool: Tool,
-    old: &[Value; 2],
-    manifest: &Value,
-    real: &HttpResponse,
-    lab: &HttpResponse,
-) -> Result<&'static str, &'static str> {
-    let warning = lab.warnings().into_iter().find(|warning| warning.contains("on Kubernetes"));
-    if result(&old[0], real) == result(&old[1], lab) {
-        return if warning.is_none() { Ok("agreed") } else { Err("needless warning") };
+fn judge(old: &[Value; 2], real: &HttpResponse, lab: &HttpResponse) -> Result<&'static str, &'static str> {
+    // Under the rows L2, L3 and L19, the lab responds with 422 instead of 500.
+    if real.code != lab.code && (real.code, lab.code) != (500, 422) {
+        return Err("other status code");
     }
-    let message = lab.json()["message"].to_string();
-    match lab.code {
-        400 if message.contains("may mean any of") => return Ok("rejected by L16"),
-        409 if tool == Tool::ServerSideApply => return Ok("rejected by L18"),
-        422 if warning.as_ref().is_some_and(|warning| warning.contains("is accepted")) => {
-            return Ok("rejected by L17");
-        }
-        300.. => return Err("unlisted rejection"),
-        _ => {}
+    match (result(&old[0], real), result(&old[1], lab)) {
+        (theirs, ours) if theirs != ours => Err("other ports"),
+        (Some(_), _) => Ok("stored"),
+        (None, _) => Ok("rejected"),
     }
-    let warning = warning.ok_or("silent difference")?;
-    let (before, theirs, ours) = (labels(&old[0]), labels(&real.json()), labels(&lab.json()));
-    let names_each_loss = ours.difference(&theirs).all(|label| {
-        warning.contains(&format!(
-            "{} {label}",
-            if before.contains(label) { "also removes" } else { "does not add" }
-        ))
-    });
-    if warning.contains("is rejected") != (real.code >= 300) || (real.code < 300 && !names_each_loss) {
-        return Err("wrong warning");
-    }
-    // After Helm removes a port, the lab may keep only the wanted ports with that number, or those that Kubernetes keeps.
-    let wanted = labels(manifest);
-    let is_removal = tool == Tool::Helm && wanted.is_subset(&before) && ours.len() < before.len();
-    let replaces_wanted_port =
-        |kept: &String| wanted.difference(&ours).any(|lost| lost.split('/').next() == kept.split('/').next());
-    if is_removal && real.code < 300 && (&ours - &theirs).difference(&wanted).any(replaces_wanted_port) {
-        return Err("kept the wrong port");
-    }
-    Ok("warned")
 }
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS, kubectl and helm"]
-async fn the_lab_warns_exactly_if_kube_apiserver_stores_other_ports() {
+async fn the_lab_stores_the_same_ports_as_kube_apiserver() {
     let real = ApiServer::real(service_tests::require::variable(ASSETS).into(), &ranges()).await.unwrap();
     let lab = ApiServer::lab(BINARY, &["--controllers", "none"]).await.unwrap();
     lab.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": real.namespace}})).await.unwrap();
@@ -267,7 +235,7 @@ async fn the_lab_warns_exactly_if_kube_apiserver_stores_other_ports() {
     let total: usize = counts.values().sum();
     println!("{total} changes: {counts:?}");
     assert!(faults.is_empty(), "{}", faults.join("\n"));
-    assert!(total >= 500 && TOOLS.iter().all(|tool| counts.contains_key(&(*tool, "warned"))));
+    assert!(total >= 500 && TOOLS.iter().all(|tool| counts.contains_key(&(*tool, "stored"))));
     for server in servers {
         server.stop().await.unwrap();
     }

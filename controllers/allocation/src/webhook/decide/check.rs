@@ -44,7 +44,7 @@ impl Input<'_> {
     pub(super) fn violations_by_labels(&self) -> Vec<Violation> {
         let Change { new, old: Some(old), .. } = self.change else { return Vec::new() };
         let mut updated = new.clone();
-        service::prepare_update(&mut updated, old);
+        service::prepare_update_keeping_node_ports(&mut updated, old);
         let added = self.change.added(&updated);
         let mut kept = values_of(&updated);
         kept.retain(|value| !added.contains(value));

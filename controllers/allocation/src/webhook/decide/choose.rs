@@ -5,7 +5,6 @@
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
-use service_allocators::bands::port_band;
 use service_allocators::plan::Source;
 use service_allocators::pools::{
     self, Allocated, Chooser, Kind, Membership, Share, Shortage, Value, is_system_service, values_of,
@@ -71,7 +70,7 @@ impl Input<'_> {
     pub(super) fn prepared(&self) -> Service {
         let mut prepared = self.change.new.clone();
         match &self.change.old {
-            Some(old) => service::prepare_update(&mut prepared, old),
+            Some(old) => service::prepare_update_keeping_node_ports(&mut prepared, old),
             None => service::prepare_create(&mut prepared),
         }
         prepared
@@ -262,20 +261,12 @@ impl Input<'_> {
         }
     }
 
-    /// Whether the API server might choose a port of a NodePortRange.
-    ///
-    /// The server splits its range into a small lower band and an upper band, and uses the lower band only when the upper band is full.
-    /// So while the range is less than half full, the webhook can leave the choice to the server if all NodePortRanges end below the upper
-    /// band. A wrong `--service-node-port-range` then harms no Service.
+    /// Whether the API server might choose a port of a NodePortRange. If it cannot, the webhook leaves the choice to the server, so that a
+    /// wrong `--service-node-port-range` harms no Service.
     fn ranges_restrict_ports(&self) -> bool {
-        let server_range = self.cache.configured_ports();
-        let upper_band_start = u64::from(server_range.first()) + port_band(server_range.size());
-        let is_half_full = self.cache.allocations().ports.allocated() >= u64::from(server_range.size() / 2);
-        self.cache.port_ranges().iter().any(|(name, range)| {
-            is_half_full
-                || name == DEFAULT_RANGE
-                || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band_start)
-        })
+        let (ledger, server) = (&self.cache.allocations().ports, self.cache.configured_ports());
+        let mut ranges = self.cache.port_ranges().iter();
+        ranges.any(|(name, range)| name == DEFAULT_RANGE || ledger.server_might_choose_from(server, range))
     }
 
     fn requests_unavailable_address(&self) -> bool {

@@ -1,5 +1,7 @@
 //! CustomResourceDefinition, and the rules of the custom resources that it defines.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 use service_api::errors::{self, FieldErrors};
 use service_api::{crds, names, status};
@@ -10,11 +12,12 @@ use super::loadbalancerpool;
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::object;
+use crate::registry::schema_defaults::{MAX_ADDED_BYTES, SchemaDefaults};
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
 
 pub(crate) const GROUP: &str = "apiextensions.k8s.io";
 pub(crate) const RESOURCE: &str = "customresourcedefinitions";
-const SCHEMA_IS_IGNORED: &str = "the lab does not apply the schema of a CRD, so its objects get no defaults, \
+const ONLY_DEFAULTS_APPLY: &str = "the lab applies only the defaults of a CRD's schema, so its objects get no \
     validation, pruning, list keys or conversion; test these features on a real cluster";
 const GENERIC: Generic = Generic { namespaced: false, has_status: true };
 
@@ -44,7 +47,7 @@ impl Strategy for Crd {
         if text(new, "/spec/group") == crds::GROUP || sub != Subresource::None {
             return Vec::new();
         }
-        vec![SCHEMA_IS_IGNORED.to_owned()]
+        vec![ONLY_DEFAULTS_APPLY.to_owned()]
     }
 
     fn begin_create(&self, obj: &mut Value, _tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
@@ -138,11 +141,39 @@ fn check_spec(crd: &Value, field_errors: &mut FieldErrors) {
 pub(crate) struct CustomResource {
     pub(crate) definition: String,
     pub(crate) generic: Generic,
+    /// The defaults of this version, if it is not the storage version.
+    pub(crate) defaults: Option<Arc<SchemaDefaults>>,
+    /// The defaults of the storage version. As in upstream, they apply to whatever is stored, even if it is older than they are.
+    pub(crate) storage_defaults: Option<Arc<SchemaDefaults>>,
 }
 
 impl Strategy for CustomResource {
+    fn default(&self, obj: &mut Value) {
+        for defaults in self.defaults.iter().chain(&self.storage_defaults) {
+            defaults.apply(obj);
+        }
+    }
+
+    /// Rejects an object whose defaults were too large to be applied in full.
+    fn early_errors(&self, obj: &Value) -> FieldErrors {
+        let is_incomplete = self.decorates() && self.on_read(&mut obj.clone());
+        let detail =
+            || format!("the defaults of the CRD may add at most {MAX_ADDED_BYTES} bytes to an object");
+        is_incomplete.then(|| errors::forbidden("spec", detail())).into_iter().collect()
+    }
+
+    fn decorates(&self) -> bool {
+        self.storage_defaults.is_some()
+    }
+
+    fn on_read(&self, obj: &mut Value) -> bool {
+        self.storage_defaults.as_ref().is_some_and(|defaults| defaults.apply(obj))
+    }
+
     fn check_create(&self, obj: &mut Value) -> Findings {
         let mut findings = self.generic.check_create(obj);
+        // This also restores the defaults of the status, which a create resets.
+        self.on_read(obj);
         if self.definition == loadbalancerpool::DEFINITION {
             findings.faults.extend(loadbalancerpool::validate(obj));
         }

@@ -6,7 +6,7 @@ use service_api::meta::Naming;
 use service_api::names;
 
 use super::fields::{bump_generation, copy_field, copy_metadata_field, set_generation, text};
-use super::meta;
+use super::{meta, resourcequota};
 use crate::registry::strategy::{Strategy, Subresource};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
@@ -47,7 +47,10 @@ impl Strategy for Generic {
             ("autoscaling", _) => ("HorizontalPodAutoscalers", "scale workloads"),
             ("batch", "CronJob") => ("CronJobs", "run them"),
             ("", "ReplicationController") => ("ReplicationControllers", "create their pods"),
-            ("", "LimitRange" | "ResourceQuota") => ("LimitRanges and ResourceQuotas", "enforce them"),
+            ("", "LimitRange") => ("LimitRanges", "enforce them"),
+            ("", "ResourceQuota") if has_other_limits(new) => {
+                ("ResourceQuotas", "enforce limits other than those on Services")
+            }
             _ => return Vec::new(),
         };
         vec![format!("the lab stores {kinds} but does not {omission}")]
@@ -78,6 +81,11 @@ impl Strategy for Generic {
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
         meta::common_update_errors(new, old)
     }
+}
+
+fn has_other_limits(quota: &Value) -> bool {
+    let mut limits = quota["spec"]["hard"].as_object().into_iter().flatten();
+    limits.any(|(name, _)| !resourcequota::LIMITS.contains(&name.as_str()))
 }
 
 fn group_kind(object: &Value) -> (&str, &str) {

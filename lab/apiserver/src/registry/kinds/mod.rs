@@ -30,6 +30,7 @@ mod pod_status;
 mod pod_validate;
 mod pod_warnings;
 pub(crate) mod replicaset;
+mod resourcequota;
 pub(crate) mod secret;
 pub(crate) mod service;
 #[cfg(test)]
@@ -39,6 +40,7 @@ mod service_size;
 pub(crate) mod service_takeover;
 #[cfg(test)]
 mod service_tests;
+pub(crate) mod service_update;
 pub(crate) mod serviceaccount;
 pub(crate) mod servicecidr;
 pub(crate) mod servicepool;

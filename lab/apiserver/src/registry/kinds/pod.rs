@@ -19,9 +19,9 @@ use super::pod_validate::{self, SpecOwner};
 use super::pod_warnings::spec_warnings;
 use super::topology;
 use crate::pod_annotations;
-use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::strategy::{Context, Strategy, Subresource};
+use crate::registry::{Registry, Tx};
 
 /// The rules of Pod.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,6 +37,16 @@ impl Strategy for Pod {
         if list(obj, "/status/hostIPs").is_empty() {
             sync_addresses(obj, "hostIP", "hostIPs");
         }
+    }
+
+    /// Requires the pod's ServiceAccount. `default` always counts as present, because the controller that creates it may be off.
+    fn admit_create(&self, obj: &Value, tx: &Tx<'_>, registry: &Registry) -> Result<(), String> {
+        let (namespace, name) = (text(obj, "/metadata/namespace"), text(obj, "/spec/serviceAccountName"));
+        let account = registry.id("", "serviceaccounts").and_then(|id| tx.get(id, namespace, name));
+        if matches!(name, "" | "default") || account.is_some() {
+            return Ok(());
+        }
+        Err(format!("error looking up service account {namespace}/{name}: serviceaccount {name:?} not found"))
     }
 
     fn begin_create(&self, obj: &mut Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {

@@ -19,7 +19,7 @@ use service_api::errors::FieldErrors;
 use service_api::{crds, service, status};
 
 use super::fields::text;
-use super::{deferred, ipaddress, nodeport, service_log, service_size, typed};
+use super::{deferred, ipaddress, nodeport, resourcequota, service_log, service_size, service_update, typed};
 use crate::registry::Tx;
 use crate::registry::attempts::ExplicitValues;
 use crate::registry::error::ApiError;
@@ -92,6 +92,7 @@ impl Strategy for Service {
             findings.warnings.push(difference.to_owned());
         }
         if findings.faults.is_empty() {
+            resourcequota::admit(obj, None, tx, ctx)?;
             findings.warnings.extend(warnings);
             findings.warnings.extend(load_balancer_warning(obj, ctx));
             service_log::log(&allocations);
@@ -145,6 +146,7 @@ impl Strategy for Service {
             },
         )?;
         if findings.faults.is_empty() {
+            resourcequota::admit(new, Some(old), tx, ctx)?;
             findings.warnings.extend(warnings);
             if new["spec"]["type"] != old["spec"]["type"] {
                 findings.warnings.extend(load_balancer_warning(new, ctx));
@@ -229,14 +231,14 @@ fn reallocate(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
 ) -> Result<Released, ApiError> {
-    service::prepare_update(new, old);
+    let labels = namespace_labels(new, tx, ctx);
+    service_update::prepare(new, old, &labels, tx, ctx);
     if tx.index().services.allocation == Allocation::Reconcile {
         check_requests(Some(old), new, tx, ctx)
             .map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
         drop_internal_policy(new);
         return release(old, Some(new), tx, ctx);
     }
-    let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
     let (explicit, start_time) = (ExplicitValues::of(new, Some(old)), Instant::now());
     let mut source = Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old));

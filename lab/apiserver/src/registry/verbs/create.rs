@@ -20,8 +20,8 @@ const NAME_ATTEMPTS: usize = 8;
 /// Creates the object of a POST. The object must already be decoded and defaulted. This function sets its managed fields.
 ///
 /// # Errors
-/// 400 if the body names another namespace, 404 or 403 if the namespace is missing or terminating, 422 if the object is invalid,
-/// 409 if the name is in use, and any error of the kind's allocation.
+/// 400 if the body names another namespace, 404 or 403 if the namespace is missing or terminating, 403 if the kind does not admit the
+/// object, 422 if the object is invalid, 409 if the name is in use, and any error of the kind's allocation.
 pub(crate) fn create(
     api: &Api,
     target: &Target,
@@ -47,12 +47,10 @@ pub(crate) fn create(
             None => api.transact(options.dry_run, |tx| {
                 create_in(api, target, draft, options, now, has_resource_version, tx)
             }),
-            // The object is invalid, but a missing or terminating namespace is reported first, so a transaction checks the namespace.
+            // The object is invalid, but a missing namespace or ServiceAccount is reported first, so a transaction checks for those.
             // The validation errors are formatted after that transaction, because a long list is slow to format.
             Some(field_errors) => api
-                .transact(true, |tx| {
-                    admit_create(&api.registry, tx, info, &target.namespace, draft.requested_name())
-                })
+                .transact(true, |tx| draft.admit(api, target, tx))
                 .and_then(|()| Err(ApiError::invalid(info, meta(&draft.object, "name"), field_errors))),
         }
     } else {
@@ -88,9 +86,14 @@ impl Draft {
         Some(std::mem::take(&mut checked.faults))
     }
 
-    /// Returns the name that the client knows, which is `generateName` if the name was generated.
-    fn requested_name(&self) -> &str {
-        meta(&self.object, if self.generated { "generateName" } else { "name" })
+    /// Runs the admission checks that precede validation.
+    fn admit(&self, api: &Api, target: &Target, tx: &Tx<'_>) -> Result<(), ApiError> {
+        // An error has the name that the client knows.
+        let name = meta(&self.object, if self.generated { "generateName" } else { "name" });
+        let info = api.info(target);
+        admit_create(&api.registry, tx, info, &target.namespace, name)?;
+        let admitted = info.strategy.admit_create(&self.object, tx, &api.registry);
+        admitted.map_err(|detail| ApiError::forbidden(info, name, &detail))
     }
 }
 
@@ -128,7 +131,7 @@ pub(super) fn create_in(
     let info = api.info(target);
     let strategy = &*info.strategy;
     let context = api.context(now, options);
-    admit_create(&api.registry, tx, info, &target.namespace, draft.requested_name())?;
+    draft.admit(api, target, tx)?;
     let Draft { mut object, generated, checked } = draft;
     let is_taken = |name: &str| !name.is_empty() && tx.get(target.id, &target.namespace, name).is_some();
     for _ in 1..NAME_ATTEMPTS {

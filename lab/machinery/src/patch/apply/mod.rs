@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::{Map, Value};
 use service_api::status;
 
-use super::{PatchFieldError, PortRules, displaced, structured, user_error};
+use super::{PatchFieldError, structured, user_error};
 use crate::decode::{self, FieldValidation, bad_request, scan, time, typed};
 use crate::managed_fields::compare;
 use crate::managed_fields::entries::{self, ManagedFieldsEntry, Operation};
@@ -56,29 +56,6 @@ pub fn apply(
     body: &[u8],
     ctx: &ApplyContext<'_>,
 ) -> Result<Applied, Box<Status>> {
-    apply_with(kind, live, body, ctx, PortRules::Lab)
-}
-
-/// Like [`apply`], but returns what kube-apiserver would compute: an applied port does not displace a live port with the same name.
-///
-/// # Errors
-/// The same errors as [`apply`].
-pub fn apply_as_upstream(
-    kind: &'static KindSchema,
-    live: &Value,
-    body: &[u8],
-    ctx: &ApplyContext<'_>,
-) -> Result<Value, Box<Status>> {
-    apply_with(kind, Some(live), body, ctx, PortRules::Upstream).map(|applied| applied.value)
-}
-
-fn apply_with(
-    kind: &'static KindSchema,
-    live: Option<&Value>,
-    body: &[u8],
-    ctx: &ApplyContext<'_>,
-    port_rules: PortRules,
-) -> Result<Applied, Box<Status>> {
     let (patch, duplicates) = read(body)?;
     check_type_meta(kind, &patch)?;
     if patch.get("metadata").and_then(|m| m["managedFields"].as_array()).is_some() {
@@ -99,7 +76,7 @@ fn apply_with(
     }
     let patch = Value::Object(patch);
     check_fields(kind, &patch)?;
-    let merged = merge_and_check_conflicts(kind, &live, &patch, managed, ctx, port_rules)?;
+    let merged = merge_and_check_conflicts(kind, &live, &patch, managed, ctx)?;
     let value = finish(kind, &live, &patch, stored, merged, ctx)?;
     let warnings = report_duplicate_keys(duplicates, ctx.validation)?;
     Ok(Applied { value, warnings })
@@ -203,7 +180,6 @@ fn merge_and_check_conflicts(
     patch: &Value,
     mut managed: Vec<ManagedFieldsEntry>,
     ctx: &ApplyContext<'_>,
-    port_rules: PortRules,
 ) -> Result<Merged, Box<Status>> {
     let mut new_entry = ManagedFieldsEntry {
         manager: ctx.manager.to_owned(),
@@ -219,21 +195,14 @@ fn merge_and_check_conflicts(
     let previous_entry =
         managed.iter().position(|e| e.same_manager(&new_entry)).map(|at| managed.swap_remove(at));
     let merged = structured::merge(kind, live, patch);
-    let mut object = match &previous_entry {
+    let object = match &previous_entry {
         Some(previous) => prune(kind, merged, &previous.fields, &new_entry.fields, &managed),
         None => merged,
     };
     structured::strip_unowned(&mut new_entry.fields);
-    let displaced = match (ctx.subresource, port_rules) {
-        (None, PortRules::Lab) => displaced::remove_ports(kind, live, patch, &mut object),
-        _ => Value::Null,
-    };
     let changes = compare::compare(kind, live, &object, ctx.subresource);
     if !ctx.force {
-        let mut contested = structured::field_set(kind, &displaced);
-        set::union(&mut contested, &changes.changed);
-        let client_side_fields = client_side_fields(kind, live, &displaced, ctx.manager);
-        let conflicts = conflicts(&managed, &contested, &client_side_fields);
+        let conflicts = conflicts(&managed, &changes.changed, &client_side_fields(kind, live, ctx.manager));
         if !conflicts.is_empty() {
             return Err(conflict_status(&conflicts));
         }
@@ -281,20 +250,17 @@ fn prune(
 /// A manager, as formatted for the conflict message, and the paths of its conflicting fields.
 type Conflict = (String, Vec<String>);
 
-/// Returns the fields in `contested` that other managers own, grouped by manager. Fields in `client_side_fields` are excluded.
-///
-/// `contested` has the fields that the apply changes, and the fields of displaced Service ports. A live port is displaced (removed) when
-/// a different port with the same name is applied (see `displaced.rs`).
+/// Returns the fields in `changed` that other managers own, grouped by manager. Fields in `client_side_fields` are excluded.
 fn conflicts(
     managed: &[ManagedFieldsEntry],
-    contested: &FieldSet,
+    changed: &FieldSet,
     client_side_fields: &FieldSet,
 ) -> Vec<Conflict> {
     let mut sorted: Vec<&ManagedFieldsEntry> = managed.iter().collect();
     sorted.sort_by(|a, b| (&a.manager, &a.operation).cmp(&(&b.manager, &b.operation)));
     let mut out = Vec::new();
     for entry in sorted {
-        let mut conflicting = set::intersection(&entry.fields, contested);
+        let mut conflicting = set::intersection(&entry.fields, changed);
         set::subtract(&mut conflicting, client_side_fields);
         if conflicting.is_empty() {
             continue;
@@ -308,17 +274,13 @@ fn conflicts(
 
 /// Returns the fields that `kubectl` set with client-side apply. These fields cause no conflict when `kubectl` migrates to server-side
 /// apply.
-fn client_side_fields(kind: &'static KindSchema, live: &Value, displaced: &Value, manager: &str) -> FieldSet {
+fn client_side_fields(kind: &'static KindSchema, live: &Value, manager: &str) -> FieldSet {
     let annotation = live["metadata"]["annotations"][LAST_APPLIED].as_str().filter(|_| manager == "kubectl");
     let Some(last_applied) = annotation.and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
         return FieldSet::new();
     };
     // A field that differs from the last applied configuration has since been changed by another client, so it still conflicts.
     let mut allowed = structured::field_set(kind, &last_applied);
-    set::union(
-        &mut allowed,
-        &structured::field_set(kind, &displaced::ports_also_in(displaced, &last_applied)),
-    );
     let drift = compare::compare(kind, &structured::merge(kind, live, &last_applied), live, None);
     set::subtract(&mut allowed, &drift.changed);
     set::subtract(&mut allowed, &drift.removed);

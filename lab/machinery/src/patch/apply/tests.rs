@@ -81,56 +81,16 @@ fn applying_the_same_configuration_again_changes_nothing() {
     assert_eq!(apply_with_defaults(Some(&created), spec, &ctx("tool-a", 9)).unwrap(), created);
 }
 
-/// A Service cannot have two ports with the same name, so keeping both ports would make the Service invalid.
+/// As in Kubernetes, validation then rejects the Service, because two of its ports have the same name.
 #[test]
-fn an_applied_port_displaces_a_port_with_the_same_name() {
-    let created = apply_with_defaults(
-        None,
-        json!({"ports": [{"name": "http", "port": 80}, {"name": "s", "port": 443}]}),
-        &ctx("a", 0),
-    );
-    let created = created.unwrap();
-    let other = json!({"ports": [{"name": "http", "port": 8080}]});
-    let status = apply_with_defaults(Some(&created), other.clone(), &ctx("b", 1)).unwrap_err();
-    assert_eq!(status.code, Some(409));
-    let causes = status.details.unwrap().causes.unwrap();
-    let fields: Vec<_> = causes.iter().filter_map(|cause| cause.field.as_deref()).collect();
-    assert!(fields.contains(&".spec.ports[port=80,protocol=\"TCP\"].name"), "{fields:?}");
-
-    let forced =
-        apply_with_defaults(Some(&created), other, &ApplyContext { force: true, ..ctx("b", 1) }).unwrap();
-    let names: Vec<_> = forced["spec"]["ports"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|p| (p["name"].clone(), p["port"].clone()))
-        .collect();
-    assert_eq!(names, [(json!("s"), json!(443)), (json!("http"), json!(8080))]);
-    let managed = forced["metadata"]["managedFields"].to_string();
-    assert!(!managed.contains(r#"\"port\":80,"#), "a manager still owns the removed port 80: {managed}");
-}
-
-#[test]
-fn kubectl_can_renumber_a_port_while_migrating_to_server_side_apply() {
-    let applied = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a"},
-        "spec": {"ports": [{"name": "http", "port": 80}]}});
-    let mut live =
-        apply_with_defaults(None, json!({"ports": [{"name": "http", "port": 80}]}), &ctx("x", 0)).unwrap();
-    live["metadata"]["annotations"] = json!({LAST_APPLIED: applied.to_string()});
-    let managed = &mut live["metadata"]["managedFields"][0];
-    (managed["manager"], managed["operation"]) = ("kubectl-client-side-apply".into(), "Update".into());
-    let port = &mut managed["fieldsV1"]["f:spec"]["f:ports"][r#"k:{"port":80,"protocol":"TCP"}"#];
-    (port["f:protocol"], port["f:targetPort"]) = (json!({}), json!({}));
-    let moved = apply_with_defaults(
-        Some(&live),
-        json!({"ports": [{"name": "http", "port": 8080}]}),
-        &ctx("kubectl", 1),
-    )
-    .unwrap();
-    assert_eq!(
-        moved["spec"]["ports"],
-        json!([{"name": "http", "port": 8080, "protocol": "TCP", "targetPort": 8080}])
-    );
+fn an_applied_port_is_added_to_another_managers_port_of_the_same_name() {
+    let spec = |port: u16| json!({"ports": [{"name": "http", "port": port}]});
+    let created = apply_with_defaults(None, spec(80), &ctx("a", 0)).unwrap();
+    let forced = ApplyContext { force: true, ..ctx("b", 1) };
+    let merged = apply_with_defaults(Some(&created), spec(8080), &forced).unwrap();
+    let ports: Vec<_> =
+        merged["spec"]["ports"].as_array().unwrap().iter().map(|port| &port["port"]).collect();
+    assert_eq!(ports, [80, 8080]);
 }
 
 #[test]

@@ -1,8 +1,6 @@
 // The test cases pass their JSON by value.
 #![allow(clippy::needless_pass_by_value)]
 
-mod protocols;
-
 use proptest::prelude::*;
 use rstest::rstest;
 use serde_json::json;
@@ -256,12 +254,12 @@ fn diff(a: &Value, b: &Value) -> Value {
 
 fn services() -> impl Strategy<Value = Value> {
     let ports =
-        prop::collection::btree_map((80_u16..83, prop::sample::select(vec!["TCP", "UDP"])), 1_u16..4, 0..4);
+        prop::collection::btree_map(80_u16..83, (prop::sample::select(vec!["TCP", "UDP"]), 1_u16..4), 0..4);
     let labels = prop::collection::btree_map("[ab]", "[12]", 0..3);
     (ports, labels, prop::sample::select(vec!["ClusterIP", "NodePort"])).prop_map(|(ports, labels, ty)| {
         let ports: Vec<Value> = ports
             .into_iter()
-            .map(|((port, protocol), target)| {
+            .map(|(port, (protocol, target))| {
                 json!({"name": format!("{port}{protocol}"), "port": port, "protocol": protocol, "targetPort": target})
             })
             .collect();
@@ -282,15 +280,12 @@ proptest! {
         // The patch has every port of `b` with its protocol, a delete directive for each port that only `a` has, and the order of `b`.
         let empty = Vec::new();
         let ports_of = |v: &Value| v["spec"]["ports"].as_array().unwrap_or(&empty).clone();
-        let is_same_port = |x: &Value, y: &Value| x["port"] == y["port"] && x["protocol"] == y["protocol"];
+        let is_same_port = |x: &Value, y: &Value| x["port"] == y["port"];
         let mut ports = ports_of(&b);
         for removed in ports_of(&a).iter().filter(|x| !ports_of(&b).iter().any(|y| is_same_port(x, y))) {
             ports.push(json!({"$patch": "delete", "port": removed["port"], "protocol": removed["protocol"]}));
         }
         let order: Vec<Value> = ports_of(&b).iter().map(|p| json!({"port": p["port"], "protocol": p["protocol"]})).collect();
-        // If a port number has only one entry, a patch with another protocol may change that entry in place instead of adding a port. This
-        // test excludes such cases.
-        prop_assume!(!ports_of(&a).iter().any(|x| ports_of(&b).iter().any(|y| x["port"] == y["port"] && !is_same_port(x, y))));
         let body = json!({"spec": {"ports": ports, "$setElementOrder/ports": order}});
         let got = run(&a, PatchForm::Strategic, &body).unwrap();
         prop_assert_eq!(ports_of(&got), ports_of(&b));
