@@ -27,6 +27,7 @@ mod reconcilers;
 mod relists;
 mod repairs;
 pub mod requests;
+mod resync;
 mod silent;
 mod slices;
 mod stale_nodes;

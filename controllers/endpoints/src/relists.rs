@@ -18,6 +18,9 @@
 //!   Service. Otherwise an endpoint could return to an older state.
 //! * The mirroring controller reads Endpoints objects instead of pods, so it applies the last two rules to those objects.
 //!
+//! The comparison of versions assumes that the kinds share one etcd. If `--etcd-servers-overrides` separates them, a removal may wait the
+//! full 10 s, or the rule may not hold a reconcile back.
+//!
 //! A restore closes every watch, so an unrequested relist of one kind may be the first sign of a restore. Once the first page of that
 //! relist arrives, reconciles also wait for every other kind whose watch is interrupted. If the relist shows that resource versions went
 //! backwards, all other kinds are relisted too.

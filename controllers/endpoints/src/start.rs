@@ -20,7 +20,7 @@ use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
 use crate::state::State;
 use crate::verdict::EndpointOptions;
-use crate::{kept, silent, stale_nodes};
+use crate::{kept, resync, silent, stale_nodes};
 
 /// Work is held back during a relist. This is the interval between checks of whether that work has waited long enough.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
@@ -62,6 +62,7 @@ impl EndpointControllers {
         context.state.lock().metrics = runtime.metrics().watches().clone();
         runtime.spawn(release_held_work(Arc::clone(&context)));
         runtime.spawn(tick_log(Arc::clone(&context)));
+        runtime.spawn(resync::run(Arc::clone(&context)));
 
         if checks_nodes {
             silent::start(runtime, Arc::clone(&context));

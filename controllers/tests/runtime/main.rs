@@ -14,6 +14,7 @@ mod ranges;
 mod readings;
 mod recorded;
 mod renewal;
+mod resync;
 mod server;
 mod setup;
 mod shadow_cidrs;

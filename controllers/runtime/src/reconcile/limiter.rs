@@ -4,6 +4,7 @@
 //!
 //! * Two groups of keys have priority, and are served alternately: keys that remove an endpoint, and keys that give a Service its first
 //!   ready endpoint. After three keys of each group, one key without priority is served, so that no key starves.
+//! * A periodic resync is served only while no other key waits.
 //! * Namespaces are served round-robin, and the keys of one namespace keep their order.
 //! * A namespace that already holds a permit cannot take the last free permit, so slow writes in one namespace do not delay other
 //!   namespaces.
@@ -23,6 +24,7 @@ pub(super) enum Priority {
     FirstEndpoint,
     #[default]
     Other,
+    Resync,
 }
 
 /// The order in which the queues get permits. An empty queue is skipped.
@@ -45,7 +47,7 @@ pub(super) struct Limiter {
     /// The permits in use, by namespace.
     permits_in_use: HashMap<Text, usize>,
     /// The waiting keys, by [`Priority`].
-    queues: [FairQueue; 3],
+    queues: [FairQueue; 4],
     /// The position in [`TURNS`].
     turn: usize,
     arrivals: u64,
@@ -94,8 +96,13 @@ impl Limiter {
             *free_permits > 1 || namespace.is_empty() || !permits_in_use.contains_key(namespace)
         };
         let mut turns = (*turn..*turn + TURNS.len()).map(|turn| turn % TURNS.len());
+        let [queues @ .., resyncs] = queues;
         let (served, key) =
-            turns.find_map(|turn| Some((turn, queues[TURNS[turn] as usize].pop(may_run)?)))?;
+            match turns.find_map(|turn| Some((turn, queues[TURNS[turn] as usize].pop(may_run)?))) {
+                Some(found) => found,
+                None if queues.iter().all(|queue| queue.turns.is_empty()) => (0, resyncs.pop(may_run)?),
+                None => return None,
+            };
         // The position in `TURNS` advances only if keys are waiting in another queue. Otherwise it returns to the start.
         let is_contended = queues
             .iter()

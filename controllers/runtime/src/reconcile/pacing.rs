@@ -35,6 +35,8 @@ pub enum Urgency {
     Update,
     /// After a delay that lets the changes settle: another client is editing the objects, or their owner may have been deleted.
     Debounced,
+    /// Behind all other work: no event has announced a change.
+    Resync,
 }
 
 /// The recent writes of one key.
@@ -68,7 +70,7 @@ impl WriteHistory {
         let Some(recent) = self.recent.get(key) else { return now };
         let Some(last) = recent.writes[0] else { return self.defer_past_pause(key, now) };
         let due = match urgency {
-            Urgency::Now | Urgency::Debounced => now,
+            Urgency::Now | Urgency::Debounced | Urgency::Resync => now,
             Urgency::Removal => last + BURST,
             Urgency::Update => {
                 let recent_writes =

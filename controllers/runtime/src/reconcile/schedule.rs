@@ -107,6 +107,13 @@ struct Entry {
     delay: Option<Arc<Delay>>,
 }
 
+impl Entry {
+    fn effective_priority(&self) -> Priority {
+        let is_resync = self.events.is_some_and(|events| events.urgency == Urgency::Resync);
+        if is_resync && self.retry_at.is_none() { Priority::Resync } else { self.priority }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
@@ -189,6 +196,13 @@ impl Schedule {
         let key = key.into();
         self.added += 1;
         let entry = self.entries.entry(key.clone()).or_default();
+        if urgency == Urgency::Resync && entry.events.is_some() {
+            return;
+        }
+        // Any other event replaces a pending resync, so that the log and the latency refer to that event.
+        if entry.events.take_if(|events| events.urgency == Urgency::Resync).is_some() {
+            entry.trigger = Trigger::default();
+        }
         entry.trigger.record(event, object.as_ref());
         entry.trigger.describe(detail);
         let is_more_urgent = entry.events.is_none_or(|events| urgency < events.urgency);
@@ -203,12 +217,14 @@ impl Schedule {
         match entry.phase {
             Phase::Scheduled if is_more_urgent => self.wakeups.push(key),
             Phase::Waiting(ticket)
-                if entry.priority < ticket.priority || entry.permit_pool == PermitPool::Retries =>
+                if entry.effective_priority() < ticket.priority
+                    || entry.permit_pool == PermitPool::Retries =>
             {
                 self.limiters[entry.permit_pool as usize].remove(&key, ticket);
                 entry.permit_pool = PermitPool::Events;
-                entry.phase =
-                    Phase::Waiting(self.limiters[entry.permit_pool as usize].push(key, entry.priority));
+                entry.phase = Phase::Waiting(
+                    self.limiters[entry.permit_pool as usize].push(key, entry.effective_priority()),
+                );
                 self.grant_permits();
             }
             _ => {}
@@ -248,8 +264,9 @@ impl Schedule {
             } else {
                 PermitPool::Events
             };
-            entry.phase =
-                Phase::Waiting(self.limiters[entry.permit_pool as usize].push(key.clone(), entry.priority));
+            entry.phase = Phase::Waiting(
+                self.limiters[entry.permit_pool as usize].push(key.clone(), entry.effective_priority()),
+            );
             self.grant_permits();
             self.wakeups.retain(|granted| granted != key);
         }

@@ -130,6 +130,22 @@ async fn a_removal_overtakes_a_backlog_even_if_its_key_already_waits() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_resync_waits_behind_all_other_work_unless_its_key_has_an_event() {
+    let harness = Harness::start(1, Duration::ZERO, with_latency(100)).await;
+    harness.enqueue("running", Urgency::Now);
+    sleep(ms(10)).await;
+    harness.enqueue("quiet", Urgency::Resync);
+    harness.enqueue("changed", Urgency::Resync);
+    sleep(ms(10)).await;
+    harness.enqueue("changed", Urgency::Update);
+    (0..20).for_each(|number| harness.enqueue(&number.to_string(), Urgency::Update));
+    harness.enqueue("0", Urgency::Resync);
+    sleep(ms(10_000)).await;
+    assert_eq!([harness.position("changed"), harness.position("quiet")], [Some(1), Some(22)]);
+    assert_eq!(harness.reconciler.log.lock().len(), 23);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retry_runs_even_if_new_events_keep_the_queue_busy() {
     let failures = vec![("retried", RequestError::Unknown(String::new()))].into();
     let harness = Harness::start(1, Duration::ZERO, FakeReconciler { failures, ..with_latency(100) }).await;

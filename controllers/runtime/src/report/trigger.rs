@@ -67,6 +67,8 @@ pub enum Event {
     UsageChanged,
     /// A timer expired. The previous reconcile had asked to be repeated after a delay.
     Time,
+    /// It is the turn of a Service in the periodic resync.
+    Resync,
 }
 
 impl Event {
@@ -137,6 +139,7 @@ impl Event {
             Self::RangesOrPools => ("", "a range or pool changed"),
             Self::UsageChanged => ("", "allocations changed"),
             Self::Time => ("", "scheduled recheck"),
+            Self::Resync => ("", "periodic resync"),
         }
     }
 }
