@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
 use crate::objects::ObjectKind;
@@ -17,6 +19,9 @@ pub(super) const MAX_RELIST_BACKOFF: Duration = Duration::from_secs(30);
 const MISSING_CRD_INTERVAL: Duration = Duration::from_secs(5);
 /// How often to check whether an upgrade added a built-in kind. Every node's proxy does this.
 const MISSING_BUILT_IN_INTERVAL: Duration = Duration::from_secs(30);
+
+/// An error event counts as a repetition if the previous one is more recent than this.
+const ERROR_EVENT_MEMORY: Duration = Duration::from_mins(10);
 
 /// One backoff per class of failure. After a long outage, the errors of a restarting server are therefore retried quickly.
 #[derive(Debug, Default)]
@@ -80,5 +85,28 @@ impl Backoffs {
             WatchError::Request(error) => self.rejected.after_at_most(error, longest),
             WatchError::ConnectionClosed(_) | WatchError::Unreadable(_) => self.broken.next_delay(longest),
         }
+    }
+}
+
+/// Detects a watch that cannot get past an error event, for example because the server cannot decrypt an object in the history.
+///
+/// Such a watch opens, and may even last long enough to count as healthy, which resets [`Backoffs`].
+#[derive(Debug, Default)]
+pub(super) struct ErrorEvents {
+    last: Option<Instant>,
+    /// Whether the watch has delivered an object since `last`.
+    pub(super) has_advanced: bool,
+    lists: Backoff,
+}
+
+impl ErrorEvents {
+    /// Records an error event. Returns the wait before a list, or `None` if the watch should resume instead.
+    pub(super) fn record(&mut self, now: Instant) -> Option<Duration> {
+        let is_repeated = self.last.replace(now).is_some_and(|last| now - last < ERROR_EVENT_MEMORY);
+        if !is_repeated {
+            self.lists.reset();
+        }
+        (!std::mem::take(&mut self.has_advanced) && is_repeated)
+            .then(|| self.lists.next_delay(MAX_RELIST_BACKOFF))
     }
 }

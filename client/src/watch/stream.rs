@@ -13,7 +13,7 @@ use kube::{Api, runtime};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::backoffs::{Backoffs, MAX_RELIST_BACKOFF};
+use super::backoffs::{Backoffs, ErrorEvents, MAX_RELIST_BACKOFF};
 use super::bypass::Item;
 use super::guard::{Guard, WATCH, state::Phase};
 use super::outage::{Outage, SERVER_START};
@@ -128,6 +128,7 @@ struct Follower<O> {
     /// Completes when a requested list is due. `None` after a list has begun.
     relist: Option<BoxFuture<'static, ()>>,
     backoffs: Backoffs,
+    error_events: ErrorEvents,
     /// An event that is held back until [`WatchEvent::Restored`] has been returned.
     held_back: Option<Event<O>>,
     /// The version of the event that the consumer is processing.
@@ -146,6 +147,7 @@ impl<O: Followed> Follower<O> {
             watcher: None,
             relist: None,
             backoffs: Backoffs::default(),
+            error_events: ErrorEvents::default(),
             held_back: None,
             version_being_processed: None,
             last_outage_at: None,
@@ -199,6 +201,7 @@ impl<O: Followed> Follower<O> {
     fn process_event(&mut self, event: Event<O>) -> WatchEvent<O> {
         if let Event::Apply(object) | Event::Delete(object) = &event {
             self.guard.mark_healthy();
+            self.error_events.has_advanced = true;
             self.version_being_processed.clone_from(&object.meta().resource_version);
         }
         match event {
@@ -242,7 +245,14 @@ impl<O: Followed> Follower<O> {
         self.backoffs.reset_after_progress(guard.take_progress());
         // As in client-go, repeated lists keep the cache nearly current while the server serves lists but rejects watches.
         let lists_may_work = std::mem::take(&mut guard.state.lock().lists_may_work);
-        let falls_back_to_lists = lists_may_work && self.backoffs.keeps_being_rejected();
+        let wait_before_list = match &error {
+            watcher::Error::WatchError(status) if status.code != 429 && !is_expired(status) => {
+                self.error_events.record(Instant::now())
+            }
+            _ => None,
+        };
+        let falls_back_to_lists =
+            wait_before_list.is_some() || (lists_may_work && self.backoffs.keeps_being_rejected());
         let listing = falls_back_to_lists || matches!(error, watcher::Error::InitialListFailed(_));
         // A single undecodable object may have caused the error. If so, decoding each object separately lets the next attempt succeed.
         let retry_decoding_separately = is_undecodable(&error) && guard.quote_objects();
@@ -268,7 +278,7 @@ impl<O: Followed> Follower<O> {
         let wait = if retry_decoding_separately {
             Duration::ZERO
         } else {
-            self.backoffs.after(kind, &error, listing)
+            self.backoffs.after(kind, &error, listing).max(wait_before_list.unwrap_or_default())
         };
         guard.observer().on_failure(kind, &error, wait);
         match error {

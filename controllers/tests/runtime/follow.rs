@@ -192,6 +192,41 @@ async fn a_watch_that_keeps_being_rejected_falls_back_to_relisting(#[values(403,
     assert_eq!(observed.iter().filter(|event| *event == "end").count(), 3, "{observed:?}");
 }
 
+/// The server sends `objects` events on each watch, and an error event `delay` seconds later.
+#[rstest::rstest]
+#[case::undecryptable(500, 0, 0, true)]
+#[case::slow_to_fail(500, 3, 0, true)]
+#[case::unavailable(503, 0, 0, true)]
+#[case::without_a_code(0, 0, 0, true)]
+#[case::throttled(429, 0, 0, false)]
+#[case::advancing(500, 3, 1, false)]
+#[tokio::test(start_paused = true)]
+async fn a_watch_that_cannot_get_past_an_error_event_falls_back_to_lists(
+    #[case] code: u16,
+    #[case] delay: u64,
+    #[case] objects: usize,
+    #[case] falls_back: bool,
+) {
+    let mut version = 5;
+    let server = Server::new(move |request| {
+        version += 1;
+        if !request.is_watch() {
+            return empty_list(version);
+        }
+        let error =
+            event("ERROR", serde_json::json!({"kind": "Status", "code": code, "message": "cannot decrypt"}));
+        let chunks = [(0, pod_event("ADDED", "a", version).repeat(objects)), (delay, error)];
+        streamed(futures::StreamExt::then(stream::iter(chunks), |(delay, chunk)| {
+            tokio::time::sleep(Duration::from_secs(delay)).map(|()| Ok(chunk))
+        }))
+    });
+    let script = Script { server, exhausted: Arc::default() };
+    tokio::time::timeout(Duration::from_mins(5), script.follow_pods()).await.unwrap_err();
+    let relists = script.queries().iter().filter(|query| !query.contains("watch=true")).count() - 1;
+    let expected = if falls_back { 8..25 } else { 0..1 };
+    assert!(expected.contains(&relists), "{relists} relists");
+}
+
 const FIRST_PAGE: (u16, &str) = (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#);
 const EXPIRED: (u16, &str) = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"old"}"#);
 const LIST_EXPIRED: &str = "failed: rejected with code 410: the list expired before it was complete: old";
@@ -406,8 +441,9 @@ async fn an_error_without_a_code_is_reported_by_its_message() {
     let script = Script::new(&[
         (200, EMPTY_LIST),
         (200, &other),
+        (200, &pod_event("ADDED", "b", 6)),
         (200, &empty),
-        (200, &pod_event("ADDED", "a", 6)),
+        (200, &pod_event("ADDED", "a", 7)),
         (200, &expired_error),
         (200, NEWER_EMPTY_LIST),
     ]);
@@ -416,7 +452,7 @@ async fn an_error_without_a_code_is_reported_by_its_message() {
         observed.iter().any(|event| event.starts_with("failed") && event.ends_with("etcd is unreachable")),
         "{observed:?}"
     );
-    assert!(observed.iter().any(|event| event == "seen 6"), "{observed:?}");
+    assert!(observed.iter().any(|event| event == "seen 7"), "{observed:?}");
     let expired = "failed: resource version expired: too old";
     assert_eq!(observed[observed.len() - 3..], [expired, "list", "end"], "{observed:?}");
     assert_eq!(observed.iter().filter(|event| **event == expired).count(), 1, "{observed:?}");

@@ -12,6 +12,7 @@
 //! | Reopens a closed watch immediately | Backs off if the watch received no events |
 //! | Retries the same resource version after HTTP 410, or after an `Expired` error without a status code | Relists |
 //! | Retries a denied or failing watch for ever | Falls back to repeated lists, as client-go does |
+//! | Reopens a watch at the same version after every error event | Relists after the second in a row, unless its code is 429 |
 //! | Does not notice an etcd restore | When a watch closes early, relists if the server's resource version has decreased |
 //! | Fails a list on one undecodable object | Switches to decoding each object separately, and names the bad object |
 //! | Continues after a malformed line, losing its event | Reopens the watch at the last good version |
