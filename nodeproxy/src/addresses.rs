@@ -14,7 +14,7 @@ use service_api::address::Family;
 
 use crate::nft::wire::{
     Socket, SocketError, address_bytes,
-    attributes::{push, push_text},
+    attributes::{fixed, push, push_text},
     family_number,
 };
 
@@ -32,10 +32,15 @@ const IFINFOMSG_INDEX: std::ops::Range<usize> = 4..8;
 const IFA_LOCAL: u16 = 2;
 const IFLA_IFNAME: u16 = 3;
 const RTMSG_LENGTH: usize = 12;
+const RTMSG_DESTINATION_PREFIX: usize = 1;
 const RTMSG_SOURCE_PREFIX: usize = 2;
+const RTMSG_TABLE: usize = 4;
 const RTMSG_TYPE: usize = 7;
 const RTA_DST: u16 = 1;
 const RTA_SRC: u16 = 2;
+const RTA_OIF: u16 = 4;
+const RT_TABLE_MAIN: u8 = 254;
+const RT_TABLE_LOCAL: u8 = 255;
 const RTN_LOCAL: u8 = 2;
 
 /// All addresses of the network namespace of the calling thread.
@@ -70,6 +75,27 @@ pub(crate) fn has_local_route(routes: &mut Socket, ip: IpAddr) -> bool {
         local = route.get(RTMSG_TYPE) == Some(&RTN_LOCAL);
     });
     local
+}
+
+/// The ranges that the kernel routes to this machine, except by a route of the interface with the index `except`. Only the tables `local`
+/// and `main` count, because the local routes of other tables serve transparent proxies, and apply only to marked packets.
+pub(crate) fn local_ranges(except: Option<u32>) -> Result<Vec<IpNet>, SocketError> {
+    let local_range = |route: &[u8]| {
+        let (header, attrs) = route.split_at_checked(RTMSG_LENGTH)?;
+        let applies = header[RTMSG_TYPE] == RTN_LOCAL
+            && matches!(header[RTMSG_TABLE], RT_TABLE_MAIN | RT_TABLE_LOCAL)
+            && fixed(attrs, RTA_OIF).map(u32::from_ne_bytes) != except;
+        IpNet::new(
+            from_bytes(find_attr(attrs, RTA_DST).filter(|_| applies)?)?,
+            header[RTMSG_DESTINATION_PREFIX],
+        )
+        .ok()
+    };
+    let mut ranges = Vec::new();
+    Socket::route()?.request(&message(GET_ROUTE, DUMP, &[0; RTMSG_LENGTH]), |_, route| {
+        ranges.extend(local_range(route))
+    })?;
+    Ok(ranges)
 }
 
 /// The source ranges of the policy routing rules, as in `ip rule add from RANGE`.

@@ -1,6 +1,7 @@
 //! kube-proxy's configuration file (`KubeProxyConfiguration`, `kubeproxy.config.k8s.io/v1alpha1`).
 
 use serde_json::Value;
+use service_client::settings_file::exceeded_yaml_limit;
 
 const KIND: &str = "KubeProxyConfiguration";
 const GROUP: &str = "kubeproxy.config.k8s.io/";
@@ -27,7 +28,8 @@ pub fn parse(text: &str) -> Result<Value, ConfigFileError> {
     let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
     let documents: Vec<Value> =
         serde_saphyr::from_str_multiple_with_options(text, options).map_err(|error| {
-            ConfigFileError::Parse(error.to_string().trim_start_matches("error: ").to_owned())
+            let message = || error.to_string().trim_start_matches("error: ").to_owned();
+            ConfigFileError::Parse(exceeded_yaml_limit(&error).unwrap_or_else(message))
         })?;
     let mut matching = documents.iter().filter(|document| document["kind"] == KIND);
     let mut document = matching.next().or(documents.first()).cloned().unwrap_or_default();
@@ -65,6 +67,12 @@ mod tests {
         assert_eq!([&file["clusterCIDR"], &file["mode"]], ["172.20.0.0/16", "nftables"]);
         assert_eq!(file["clientConnection"]["kubeconfig"], "/var/lib/kube-proxy/kubeconfig.conf");
         assert_eq!(file.get("nodePortAddresses"), None);
+    }
+
+    #[test]
+    fn a_limit_of_the_parser_is_named() {
+        let error = parse(&("[".repeat(65) + &"]".repeat(65))).unwrap_err();
+        assert_eq!(error.to_string(), "the file exceeds the limit of 64 levels of nesting");
     }
 
     #[test]

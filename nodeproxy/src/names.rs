@@ -20,6 +20,8 @@ pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
 pub(crate) const IPVS_CANARY: &str = "KUBE-LOAD-BALANCER";
 /// The name of the table, in the families `ip` and `ip6`.
 pub(crate) const TABLE: &str = "kube-proxy";
+/// The table that protects the node while the connections of IPVS are drained.
+pub(crate) const DRAIN_TABLE: &str = "ipvs-drain";
 /// The maximum length of a name after its prefix. This leaves room for the longest prefix and the final NUL within the kernel's limit of
 /// 256 bytes.
 const MAX_NAME_LENGTH: usize = 240;

@@ -31,7 +31,7 @@ use crate::{
     config::{Backend, Mode, NodePortAddresses, RuleSettings},
     health::{BindError, Health, HealthThread, Routes},
     metrics::Metrics,
-    migrate::DrainSettings,
+    migrate::{DrainSettings, TakeoverCheck},
     nft::{
         model::NatOrder,
         netlink::Netlink,
@@ -47,7 +47,7 @@ use crate::{
 use event_loop::Agent;
 use listeners::Listeners;
 pub use local::health_port;
-pub use preflight::{PreflightError, preflight};
+pub use preflight::{PreflightError, PreflightReport, preflight};
 pub use rehearsal::rehearse;
 pub(crate) use schedulers::SchedulerProblem;
 
@@ -77,6 +77,10 @@ pub struct Settings {
     pub backend: Backend,
     /// The kube-proxy mode that this proxy imitates. The mode decides which traffic is blocked.
     pub mode: Mode,
+    /// Whether the mode is `nftables` only because no mode was set.
+    pub defaults_to_nftables: bool,
+    /// The takeover checks whose findings are only warnings.
+    pub ignored_checks: Vec<TakeoverCheck>,
     /// The layout of the nftables rules.
     pub layout: RuleLayout,
     /// The default scheduler, for Services that do not select a scheduler.
@@ -115,6 +119,8 @@ impl Default for Settings {
             min_sync_period: Duration::ZERO,
             backend: Backend::default(),
             mode: Mode::default(),
+            defaults_to_nftables: false,
+            ignored_checks: Vec::new(),
             layout: RuleLayout::default(),
             scheduler: Scheduler::default(),
             node_ip: None,

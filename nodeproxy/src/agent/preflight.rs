@@ -21,9 +21,10 @@ use serde::de::DeserializeOwned;
 use super::{Settings, backend::Dataplane, node_problem::NodeProblem, overlaps};
 use crate::{
     addresses,
-    config::NodeView,
+    config::{Mode, NodeView},
     conntrack,
-    migrate::{self, Replacement},
+    handover::Search,
+    migrate::{self, Finding, Replacement},
     nft::run::RunError,
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
     sync::PlanInputs,
@@ -73,13 +74,24 @@ pub enum PreflightError {
     /// The cluster has no Node of this name, so no endpoint would count as local.
     #[error("the Node {0:?} was not found; check --hostname-override")]
     NoNode(String),
+    /// Replacing the running kube-proxy would do harm. Each item is the message of a failed check.
+    #[error("{}", .0.join(". "))]
+    Takeover(Vec<String>),
+}
+
+/// The problems of a proxy that would run.
+#[derive(Debug)]
+pub struct PreflightReport {
+    /// The individual features that would not work.
+    pub warnings: BTreeSet<String>,
+    /// The messages of the failed takeover checks. It is empty unless kube-proxy runs.
+    pub failed_checks: Vec<String>,
 }
 
 /// Checks the listen addresses, the API server, the RBAC permissions, the Node, the back end and the kernel.
 ///
-/// Returns warnings about individual features that would not work, even though the proxy itself would run. Another proxy may serve the node
-/// during the check.
-pub async fn preflight(client: &Client, settings: &Settings) -> Result<BTreeSet<String>, PreflightError> {
+/// Another proxy may serve the node during the check.
+pub async fn preflight(client: &Client, settings: &Settings) -> Result<PreflightReport, PreflightError> {
     let mut warnings = BTreeSet::new();
     for (address, flag, is_required) in [
         (settings.probes, "probe-bind-address", true),
@@ -107,13 +119,37 @@ pub async fn preflight(client: &Client, settings: &Settings) -> Result<BTreeSet<
     let rules = settings.rules_on(&node.info);
     let inputs = PlanInputs { cluster: &cluster, node: &node, settings: &rules };
     dataplane.check_support(inputs).await?;
-    // The remaining problems depend on the node that the check happens to run on. They must not stop an upgrade, so they are only warnings.
+    // These problems depend on the node that the check happens to run on. They must not stop an upgrade, so they are only warnings.
     warnings.extend(NodeProblem::of(inputs).map(|problem| problem.to_string()));
     warnings.extend(dataplane.warnings());
     warnings.extend(node_warnings(inputs, settings).await);
     let closed = closed_addresses(inputs, settings).await;
     warnings.extend(closed.map(|addresses| format!("{} ({addresses})", migrate::CLOSED_ADDRESSES)));
-    Ok(warnings)
+    let previous = Search::new(settings.health, settings.metrics).kube_proxy_mode().await;
+    let (ignored, failed_checks) = takeover_checks(inputs, settings, previous).await;
+    warnings.extend(ignored);
+    Ok(PreflightReport { warnings, failed_checks })
+}
+
+/// Runs the takeover checks if kube-proxy serves the node, in the mode `previous`. Returns the warnings of the ignored checks that fail,
+/// and the messages of the others.
+pub(super) async fn takeover_checks(
+    inputs: PlanInputs<'_>,
+    settings: &Settings,
+    previous: Option<Mode>,
+) -> (Vec<String>, Vec<String>) {
+    let Some((replacement, previous)) = replacement(inputs, settings).zip(previous) else {
+        return Default::default();
+    };
+    let (ignored, failed): (Vec<_>, Vec<_>) = replacement
+        .findings(previous)
+        .await
+        .into_iter()
+        .partition(|finding| settings.ignored_checks.contains(&finding.check));
+    (
+        ignored.into_iter().map(|finding| finding.warning).collect(),
+        failed.iter().map(Finding::to_string).collect(),
+    )
 }
 
 pub(super) fn node_view(cluster: &Cluster, settings: &Settings) -> Result<NodeView, PreflightError> {
@@ -145,6 +181,7 @@ pub(super) fn replacement<'a>(inputs: PlanInputs<'a>, settings: &'a Settings) ->
         drain: &settings.ipvs,
         writes_forward_chain: settings.forward_chain,
         opens_health_ports: settings.forward_chain,
+        defaults_to_nftables: settings.defaults_to_nftables,
     })
 }
 

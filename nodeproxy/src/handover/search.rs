@@ -19,7 +19,12 @@ use tokio::{
 };
 
 use super::peers::{self, Listener};
-use crate::{config::Backend, health::IDENTITY};
+use crate::{
+    config::{Backend, Mode},
+    health::IDENTITY,
+    migrate,
+    names::TABLE,
+};
 
 pub(crate) const HEALTH_PORT: u16 = 10256;
 pub(crate) const METRICS_PORT: u16 = 10249;
@@ -42,6 +47,20 @@ pub(super) struct KubeProxy {
     pub(super) has_failed: bool,
 }
 
+impl KubeProxy {
+    /// kube-proxy's mode. If kube-proxy does not report it, its interface or its table reveals any mode but the default.
+    pub(super) fn mode(&self) -> Mode {
+        let has_table = |family| migrate::has_chain(family, TABLE, "services");
+        match self.backend {
+            Some(Backend::Nftables) => Mode::Nftables,
+            Some(Backend::Iptables) if self.uses_ipvs => Mode::Ipvs,
+            None if migrate::has_ipvs_interface() => Mode::Ipvs,
+            None if has_table(Family::V4) || has_table(Family::V6) => Mode::Nftables,
+            _ => Mode::Iptables,
+        }
+    }
+}
+
 /// The addresses at which kube-proxy may listen.
 #[derive(Debug, Clone)]
 pub(crate) struct Search {
@@ -52,6 +71,11 @@ pub(crate) struct Search {
 impl Search {
     pub(crate) fn new(health: Option<SocketAddr>, metrics: Option<SocketAddr>) -> Self {
         Self { health: candidates(health, HEALTH_PORT), metrics: candidates(metrics, METRICS_PORT) }
+    }
+
+    /// Searches once, and returns kube-proxy's mode if it runs.
+    pub(crate) async fn kube_proxy_mode(&self) -> Option<Mode> {
+        self.run(None, false).await.map(|found| found.mode())
     }
 
     /// Searches for kube-proxy. `previous` is the result of the last search: a kube-proxy that has become too slow to respond still counts

@@ -3,7 +3,7 @@
 use service_api::address::Family;
 
 use super::Handover;
-use crate::config::Backend;
+use crate::config::{Backend, Mode};
 
 impl Handover {
     /// The families that have Services. Until the Services are known, all families count.
@@ -31,6 +31,12 @@ impl Handover {
 
     pub(super) fn kube_proxy_has_synced(&self) -> bool {
         self.unsynced_families().next().is_none()
+    }
+
+    /// The mode of the kube-proxy that this proxy is going to replace. Returns `None` if no kube-proxy was found, or if this process has
+    /// already served the node.
+    pub(crate) fn predecessor_mode(&self) -> Option<Mode> {
+        Some(self.kube_proxy.as_ref().filter(|_| !self.has_served)?.mode())
     }
 
     /// Whether kube-proxy's mode is `ipvs` or unknown. Returns `None` if no kube-proxy was found.

@@ -88,9 +88,9 @@ impl Health {
         (inner.standby, inner.pending_since, inner.updated) = (standby, None, None);
     }
 
-    /// Records that the proxy serves the node, or could take over.
-    pub(crate) fn set_started(&self) {
-        self.0.lock().started = true;
+    /// Sets whether the proxy has served the node, or could take over.
+    pub(crate) fn set_started(&self, started: bool) {
+        self.0.lock().started = started;
     }
 
     /// Sets the reason why the proxy cannot serve. The reason makes `/readyz` fail, and is the body of a failed `/readyz` or `/startupz`.

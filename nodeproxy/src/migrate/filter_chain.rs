@@ -9,9 +9,10 @@ use service_api::address::Family;
 
 use super::{
     netlink::{
-        NF_ACCEPT, NF_INET_FORWARD, NFT_META_L4PROTO, NFTA_CMP_DATA, NFTA_DATA_VALUE, NFTA_DATA_VERDICT,
-        NFTA_EXPR_DATA, NFTA_EXPR_NAME, NFTA_IMMEDIATE_DATA, NFTA_MATCH_INFO, NFTA_MATCH_NAME, NFTA_META_KEY,
-        NFTA_RULE_EXPRESSIONS, NFTA_VERDICT_CHAIN, NFTA_VERDICT_CODE, select_rules,
+        NF_ACCEPT, NF_DROP, NF_INET_FORWARD, NF_INET_LOCAL_IN, NFT_META_L4PROTO, NFTA_CMP_DATA,
+        NFTA_DATA_VALUE, NFTA_DATA_VERDICT, NFTA_EXPR_DATA, NFTA_EXPR_NAME, NFTA_IMMEDIATE_DATA,
+        NFTA_MATCH_INFO, NFTA_MATCH_NAME, NFTA_META_KEY, NFTA_RULE_EXPRESSIONS, NFTA_VERDICT_CHAIN,
+        NFTA_VERDICT_CODE, select_rules,
     },
     plan::{Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS},
 };
@@ -34,7 +35,6 @@ const NFTA_CMP_SREG: u16 = 1;
 const NFTA_CMP_OP: u16 = 2;
 const NFT_CMP_EQ: u32 = 0;
 const NFT_REG_1: u32 = 1;
-const NF_INET_LOCAL_IN: u32 = 1;
 const NFTA_IMMEDIATE_DREG: u16 = 1;
 const NFT_REG_VERDICT: u32 = 0;
 const NFT_JUMP: i32 = -3;
@@ -44,6 +44,7 @@ const CONNTRACK_INFO_SIZE: usize = 168;
 const MATCH_FLAGS: std::ops::Range<usize> = 146..148;
 const STATE_MASK: std::ops::Range<usize> = 150..152;
 const XT_CONNTRACK_STATE: u16 = 1;
+const INVALID: u16 = 0b1;
 const RELATED_OR_ESTABLISHED: u16 = 0b110;
 
 const COMMENT: &str = "kubernetes forwarding rules";
@@ -55,8 +56,10 @@ const IPVS_NODE_PORTS: &str = "KUBE-NODE-PORT";
 /// A chain that accepts packets which the node's firewall might drop.
 #[derive(Debug)]
 pub(crate) enum FilterChain {
-    /// `KUBE-FORWARD` accepts established connections, and packets that have the masquerade mark.
-    Forward { mark: u32 },
+    /// `KUBE-FORWARD` accepts established connections, and packets that have the masquerade mark. With `drops_invalid`, it first drops
+    /// the packets that conntrack considers invalid. They would be forwarded without translation, and their receiver would reset the
+    /// connection.
+    Forward { mark: u32, drops_invalid: bool },
     /// `KUBE-NODEPORTS` accepts TCP packets to these health check node ports.
     NodePorts(BTreeSet<u16>),
 }
@@ -101,12 +104,18 @@ impl FilterChain {
         }
     }
 
+    const fn drops_invalid(&self) -> bool {
+        matches!(self, Self::Forward { drops_invalid: true, .. })
+    }
+
     /// Whether the table has the jump to this chain, and the chain's rules.
     pub(super) fn is_in<Id>(&self, filter: &Inventory<Id>) -> bool {
         let accepting = filter.rules_of(self.name()).filter(|jump| jump.target == "ACCEPT");
         filter.has_jump(self.built_in(), self.name())
             && match self {
-                Self::Forward { .. } => accepting.count() == 2,
+                Self::Forward { drops_invalid, .. } => {
+                    accepting.count() == 2 && filter.has_jump(KUBE_FORWARD, "DROP") == *drops_invalid
+                }
                 Self::NodePorts(ports) => {
                     accepting.map(|jump| jump.tcp_port).eq(ports.iter().copied().map(Some))
                 }
@@ -136,7 +145,7 @@ impl FilterChain {
     pub(super) fn script(&self, filter: &Inventory<String>, placement: Placement) -> String {
         let (name, built_in, (_, comment)) = (self.name(), self.built_in(), self.hook_and_comment());
         let rules = match self {
-            Self::Forward { mark } => vec![
+            Self::Forward { mark, .. } => vec![
                 format!("-m comment --comment \"{COMMENT}\" -m mark --mark {mark:#x}/{mark:#x}"),
                 format!(
                     "-m comment --comment \"{CONNTRACK_COMMENT}\" -m conntrack --ctstate RELATED,ESTABLISHED"
@@ -151,7 +160,11 @@ impl FilterChain {
             Position::Before(rule) => format!("-I {built_in} {}", rule.number),
             Position::Last => format!("-A {built_in}"),
         });
-        let lines: Vec<String> = (rules.iter().map(|matches| format!("-A {name} {matches} -j ACCEPT\n")))
+        let drop =
+            self.drops_invalid().then(|| format!("-A {name} -m conntrack --ctstate INVALID -j DROP\n"));
+        let lines: Vec<String> = drop
+            .into_iter()
+            .chain(rules.iter().map(|matches| format!("-A {name} {matches} -j ACCEPT\n")))
             .chain(command.map(|command| format!("{command} -m comment --comment \"{comment}\" -j {name}\n")))
             .collect();
         format!("*filter\n:{name} - [0:0]\n{}COMMIT\n", lines.concat())
@@ -184,19 +197,24 @@ impl FilterChain {
         });
         batch.add(Kind::DeleteRule, 0, |body| select_rules(body, "filter", name, None));
         let rules = match self {
-            Self::Forward { mark } => vec![
+            Self::Forward { mark, .. } => vec![
                 vec![Match::comment(COMMENT), Match::mark(*mark)],
-                vec![Match::comment(CONNTRACK_COMMENT), Match::established()],
+                vec![Match::comment(CONNTRACK_COMMENT), Match::state(RELATED_OR_ESTABLISHED)],
             ],
             Self::NodePorts(ports) => ports.iter().map(|port| vec![Match::tcp_port(*port)]).collect(),
         };
+        if self.drops_invalid() {
+            batch.add(Kind::NewRule, CREATE | APPEND, |body| {
+                push_rule(body, name, &[Match::state(INVALID)], Target::Drop)
+            });
+        }
         for matches in rules {
-            batch.add(Kind::NewRule, CREATE | APPEND, |body| push_rule(body, name, &matches, None));
+            batch.add(Kind::NewRule, CREATE | APPEND, |body| push_rule(body, name, &matches, Target::Accept));
         }
         if let Some(position) = self.jump_position(filter, placement) {
             let flags = if matches!(position, Position::Last) { CREATE | APPEND } else { CREATE };
             batch.add(Kind::NewRule, flags, |body| {
-                push_rule(body, built_in, &[Match::comment(comment)], Some(name));
+                push_rule(body, built_in, &[Match::comment(comment)], Target::Chain(name));
                 if let Position::Before(rule) = position {
                     push(body, NFTA_RULE_POSITION, &rule.id.to_be_bytes());
                 }
@@ -232,16 +250,22 @@ impl Match {
         Self { name: "tcp", revision: 0, info }
     }
 
-    fn established() -> Self {
+    fn state(mask: u16) -> Self {
         let mut info = vec![0; CONNTRACK_INFO_SIZE];
         info[MATCH_FLAGS].copy_from_slice(&XT_CONNTRACK_STATE.to_ne_bytes());
-        info[STATE_MASK].copy_from_slice(&RELATED_OR_ESTABLISHED.to_ne_bytes());
+        info[STATE_MASK].copy_from_slice(&mask.to_ne_bytes());
         Self { name: "conntrack", revision: 3, info }
     }
 }
 
-/// Encodes a rule that jumps to `target`, or that accepts the packet if `target` is `None`.
-fn push_rule(body: &mut Vec<u8>, chain: &str, matches: &[Match], target: Option<&str>) {
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    Accept,
+    Drop,
+    Chain(&'a str),
+}
+
+fn push_rule(body: &mut Vec<u8>, chain: &str, matches: &[Match], target: Target<'_>) {
     select_rules(body, "filter", chain, None);
     // The kernel accepts the match `tcp` only in a rule that declares the protocol, as `-p tcp` does.
     let protocol = matches.iter().any(|each| each.name == "tcp").then_some(Protocol::Tcp.number());
@@ -282,13 +306,13 @@ fn push_protocol_match(list: &mut Vec<u8>, protocol: u8) {
     });
 }
 
-fn push_verdict(value: &mut Vec<u8>, target: Option<&str>) {
-    nest(value, NFTA_DATA_VERDICT, |verdict| {
-        if let Some(chain) = target {
+fn push_verdict(value: &mut Vec<u8>, target: Target<'_>) {
+    nest(value, NFTA_DATA_VERDICT, |verdict| match target {
+        Target::Accept => push(verdict, NFTA_VERDICT_CODE, NF_ACCEPT),
+        Target::Drop => push(verdict, NFTA_VERDICT_CODE, NF_DROP),
+        Target::Chain(chain) => {
             push(verdict, NFTA_VERDICT_CODE, &NFT_JUMP.to_be_bytes());
             push_text(verdict, NFTA_VERDICT_CHAIN, chain);
-        } else {
-            push(verdict, NFTA_VERDICT_CODE, NF_ACCEPT);
         }
     });
 }

@@ -12,7 +12,7 @@ use service_api::address::Family;
 use super::{
     filter_chain::{FilterChain, Placement},
     has_legacy_table, netlink,
-    plan::{Inventory, KUBE_NODEPORTS},
+    plan::{Inventory, KUBE_FORWARD, KUBE_NODEPORTS},
 };
 use crate::{iptables::Tool, nft::wire::Socket};
 
@@ -34,6 +34,17 @@ impl FilterTable {
             && (read_legacy(family, "filter").await.ok().flatten().is_some_and(has_kubelet_chain)
                 || matches!(Tool::system(family).uses_nftables().await, Ok(false)));
         Self { family, is_legacy }
+    }
+
+    /// Whether the node's firewall may be in legacy iptables, which cannot be read. A rule in this table would then also drop the packets
+    /// that the firewall accepts before `KUBE-FORWARD`. A `KUBE-FORWARD` that already drops packets shows that kube-proxy used this table.
+    pub(crate) async fn may_be_the_wrong_variant(self) -> bool {
+        let family = self.family;
+        !self.is_legacy
+            && !netlink::has_chain(family, "filter", KUBELET_CHAIN)
+            && read_legacy(family, "filter").await.is_err()
+            && !netlink::read_filter_chain(family, KUBE_FORWARD)
+                .is_ok_and(|filter| filter.has_jump(KUBE_FORWARD, "DROP"))
     }
 
     /// Writes a chain and the jump to it, unless they are up to date. With `is_startup`, the chain is written in any case.

@@ -4,9 +4,11 @@
 //! Rules that are no longer updated keep sending traffic to deleted pods. The old rules are removed only once the new rules are complete,
 //! so traffic is not interrupted.
 
+mod checks;
 mod filter_chain;
 mod firewall;
 mod ipvs;
+mod loopback;
 mod netlink;
 mod node_ports;
 mod plan;
@@ -27,10 +29,13 @@ use crate::{
     },
     sync::Syncer,
 };
+pub(crate) use checks::Finding;
+pub use checks::TakeoverCheck;
 pub(crate) use filter_chain::{FilterChain, Placement};
 pub(crate) use firewall::FilterTable;
 pub(crate) use ipvs::{Drain, DrainError, has_ipvs_interface};
 pub use ipvs::{DrainSettings, remove_ipvs};
+pub use loopback::keep_loopback_guard;
 pub(crate) use netlink::has_chain;
 pub(crate) use node_ports::{CLOSED_ADDRESSES, closed_addresses};
 use plan::{Inventory, KUBE_FORWARD, KUBE_NODEPORTS};

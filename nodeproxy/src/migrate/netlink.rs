@@ -1,6 +1,6 @@
 //! Reads the tables of iptables-nft, and removes kube-proxy's chains. These are nftables objects, so no iptables program is needed.
 
-use std::io;
+use std::{collections::HashSet, io};
 
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushChainAttrs, PushRuleAttrs},
@@ -8,10 +8,12 @@ use netlink_bindings::{
 };
 use service_api::address::Family;
 
-use super::plan::{Destination, Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS};
+use super::plan::{Destination, Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS, is_kubernetes_chain};
 use crate::{
     addresses::from_bytes,
     iptables::is_proxy_chain,
+    names::{DRAIN_TABLE, TABLE},
+    nft::model::family_word,
     nft::wire::{
         Kind, Socket, SocketError,
         attributes::{fixed, items, text},
@@ -29,6 +31,7 @@ const NFTA_CHAIN_TABLE: u16 = 1;
 const NFTA_CHAIN_NAME: u16 = 3;
 const NFTA_CHAIN_HOOK: u16 = 4;
 const NFTA_HOOK_HOOKNUM: u16 = 1;
+pub(super) const NF_INET_LOCAL_IN: u32 = 1;
 pub(super) const NF_INET_FORWARD: u32 = 2;
 const NFPROTO_INET: u8 = 1;
 const NFTA_CHAIN_POLICY: u16 = 5;
@@ -52,7 +55,7 @@ const NFT_PAYLOAD_TRANSPORT_HEADER: u32 = 2;
 const NFTA_BITWISE_MASK: u16 = 4;
 pub(super) const NFTA_CMP_DATA: u16 = 3;
 pub(super) const NFTA_DATA_VALUE: u16 = 1;
-const NF_DROP: &[u8] = &[0; 4];
+pub(super) const NF_DROP: &[u8] = &[0; 4];
 pub(super) const NF_ACCEPT: &[u8] = &[0, 0, 0, 1];
 // From `linux/netfilter/nf_conntrack_common.h`.
 const IPS_DST_NAT: u32 = 1 << 5;
@@ -171,19 +174,11 @@ pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
     for (family, number) in
         [("inet", NFPROTO_INET), ("ip", family_number(Family::V4)), ("ip6", family_number(Family::V6))]
     {
-        let (header, mut request, mut chains) = (of_family(number), Vec::new(), Vec::new());
-        message(&mut request, Kind::GetChain.number(), NLM_F_DUMP, 0, &header, |_| {});
-        socket.request(&request, |_, body| {
-            let attrs = body.get(Nfgenmsg::len()..).unwrap_or_default();
-            let hook = find_attr(attrs, NFTA_CHAIN_HOOK).and_then(|hook| fixed(hook, NFTA_HOOK_HOOKNUM));
-            let [table, chain] =
-                [NFTA_CHAIN_TABLE, NFTA_CHAIN_NAME].map(|kind| text(attrs, kind).unwrap_or_default());
-            let is_iptables = number != NFPROTO_INET && (table, chain) == ("filter", "FORWARD");
-            if hook == Some(NF_INET_FORWARD.to_be_bytes()) && !is_iptables {
-                chains.push((table.to_owned(), chain.to_owned(), policy_drops(attrs)));
+        let header = of_family(number);
+        for (table, chain, drops_by_policy) in base_chains(&mut socket, &header, NF_INET_FORWARD)? {
+            if number != NFPROTO_INET && table == "filter" && chain == "FORWARD" {
+                continue;
             }
-        })?;
-        for (table, chain, drops_by_policy) in chains {
             let decisions = read_rules(&mut socket, &header, &table, &chain, rule_drops_dnat_traffic)?;
             if decisions.first().copied().unwrap_or(drops_by_policy) {
                 found.push(format!("{family} {table} {chain}"));
@@ -191,6 +186,54 @@ pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
         }
     }
     Ok(found)
+}
+
+/// Returns the chains of the input hook that may drop a family's packets, as `family table chain`. The proxies' own rules do not count.
+pub(super) fn filtering_input_chains(family: Family) -> Result<Vec<String>, SocketError> {
+    let (mut socket, mut found) = (Socket::netfilter()?, Vec::new());
+    for (word, number) in [(family_word(family), family_number(family)), ("inet", NFPROTO_INET)] {
+        let header = of_family(number);
+        for (table, base, mut drops) in base_chains(&mut socket, &header, NF_INET_LOCAL_IN)? {
+            if table.starts_with(TABLE) || table == DRAIN_TABLE {
+                continue;
+            }
+            let (mut pending, mut visited) = (vec![base.clone()], HashSet::new());
+            while !drops && let Some(target) = pending.pop() {
+                drops = matches!(target.as_str(), "DROP" | "REJECT");
+                if !is_kubernetes_chain(&target) && visited.insert(target.clone()) {
+                    pending.extend(read_rules(&mut socket, &header, &table, &target, worst_target)?);
+                }
+            }
+            found.extend(drops.then(|| format!("{word} {table} {base}")));
+        }
+    }
+    Ok(found)
+}
+
+/// The target of a rule. A verdict map counts as `DROP`, because its elements are not read.
+fn worst_target(body: &[u8]) -> Option<String> {
+    let last = items(find_attr(body.get(Nfgenmsg::len()..)?, NFTA_RULE_EXPRESSIONS)?).last()?;
+    if text(last, NFTA_EXPR_NAME) == Some("lookup") {
+        Some("DROP".to_owned())
+    } else {
+        Some(parse_jump("", body)?.target)
+    }
+}
+
+/// The chains of a hook, each as its table, its name, and whether its policy drops packets.
+fn base_chains(
+    socket: &mut Socket,
+    header: &Nfgenmsg,
+    hook: u32,
+) -> Result<Vec<(String, String, bool)>, SocketError> {
+    let mut request = Vec::new();
+    message(&mut request, Kind::GetChain.number(), NLM_F_DUMP, 0, header, |_| {});
+    dump(socket, &request, |body| {
+        let attrs = body.get(Nfgenmsg::len()..)?;
+        let is_attached = fixed(find_attr(attrs, NFTA_CHAIN_HOOK)?, NFTA_HOOK_HOOKNUM)? == hook.to_be_bytes();
+        let (table, chain) = (text(attrs, NFTA_CHAIN_TABLE)?, text(attrs, NFTA_CHAIN_NAME)?);
+        is_attached.then(|| (table.to_owned(), chain.to_owned(), policy_drops(attrs)))
+    })
 }
 
 /// True for a rule that drops every packet, false for `ct status dnat accept`, and `None` for any other rule.
@@ -252,12 +295,20 @@ fn read_rules<T>(
     message(&mut request, Kind::GetRule.number(), NLM_F_DUMP, 0, header, |body| {
         select_rules(body, table, chain, None);
     });
-    // A transaction in any table interrupts the dump.
+    dump(socket, &request, decode)
+}
+
+/// Decodes the responses to a dump request. A transaction in any table interrupts the dump, which is then repeated.
+fn dump<T>(
+    socket: &mut Socket,
+    request: &[u8],
+    decode: impl Fn(&[u8]) -> Option<T>,
+) -> Result<Vec<T>, SocketError> {
     for _ in 0..READ_ATTEMPTS {
-        let mut rules = Vec::new();
-        match socket.request(&request, |_, body| rules.extend(decode(body))) {
+        let mut objects = Vec::new();
+        match socket.request(request, |_, body| objects.extend(decode(body))) {
             Err(SocketError::Disturbed) => {}
-            result => return result.map(|()| rules),
+            result => return result.map(|()| objects),
         }
     }
     Err(SocketError::Disturbed)

@@ -18,6 +18,11 @@ const HARMLESS_TARGETS: [&str; 4] = ["ACCEPT", "LOG", "NFLOG", "RETURN"];
 const GENERAL_OPTIONS: [&str; 9] =
     ["-m", "-p", "-i", "--comment", "--state", "--ctstate", "--tcp-flags", "--limit", "--limit-burst"];
 
+/// Whether a chain belongs to kube-proxy or the kubelet, and so is not part of the node's firewall.
+pub(super) fn is_kubernetes_chain(chain: &str) -> bool {
+    is_proxy_chain(chain) || chain == "KUBE-FIREWALL"
+}
+
 /// A rule that has a target; `id` identifies it for deletion.
 #[derive(Debug, Default)]
 pub(super) struct Jump<Id> {
@@ -116,6 +121,14 @@ impl<Id> Inventory<Id> {
         matches!(chain, "DROP" | "REJECT")
             || self.chains_with_drop_policy.iter().any(|name| name == chain)
             || self.rules_of(chain).any(|jump| self.drops_all(jump))
+    }
+
+    /// Whether a chain, or a chain of the firewall that it leads to, drops any packet.
+    pub(super) fn may_drop(&self, chain: &str) -> bool {
+        self.drops(chain)
+            || self
+                .rules_of(chain)
+                .any(|jump| !is_kubernetes_chain(&jump.target) && self.may_drop(&jump.target))
     }
 
     /// Whether a rule drops the packets that reach it, or sends them all to a chain that drops packets by default.
@@ -228,6 +241,17 @@ mod tests {
     fn drops_detects_a_chain_that_drops_packets_by_default(#[case] rules: &str, #[case] drops: bool) {
         let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
         assert_eq!(filter.drops("FORWARD"), drops);
+    }
+
+    #[rstest::rstest]
+    #[case::only_forwarding(":FORWARD DROP [0:0]\n-A INPUT -i lo -j ACCEPT", false)]
+    #[case::kubelet("-A INPUT -j KUBE-FIREWALL\n-A KUBE-FIREWALL -d 127.0.0.0/8 -j DROP", false)]
+    #[case::kube_proxy("-A INPUT -j KUBE-IPVS-FILTER\n-A KUBE-IPVS-FILTER -d 10.96.0.1 -j REJECT", false)]
+    #[case::policy(":INPUT DROP [0:0]", true)]
+    #[case::nested_ban("-A INPUT -i eth0 -j zone\n-A zone -s 192.0.2.2/32 -j REJECT", true)]
+    fn may_drop_finds_every_rule_of_a_firewall(#[case] rules: &str, #[case] drops: bool) {
+        let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
+        assert_eq!(filter.may_drop("INPUT"), drops);
     }
 
     #[rstest::rstest]

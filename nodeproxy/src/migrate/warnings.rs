@@ -1,6 +1,6 @@
 //! Warns about node setups that depend on kube-proxy, and that would fail after this proxy takes over or after the next reboot.
 
-use std::path::Path;
+use std::{net::IpAddr, path::Path};
 
 use service_api::address::Family;
 
@@ -32,6 +32,7 @@ pub(crate) struct Replacement<'a> {
     pub(crate) drain: &'a DrainSettings,
     pub(crate) writes_forward_chain: bool,
     pub(crate) opens_health_ports: bool,
+    pub(crate) defaults_to_nftables: bool,
 }
 
 impl Replacement<'_> {
@@ -116,9 +117,21 @@ impl Replacement<'_> {
             .map(|(_, text)| text.to_owned())
             .chain(firewalls)
             .chain(excluded)
+            .chain(self.local_route_warning())
             .chain(source_routing_warning())
             .chain(self.traffic_policy_warnings())
             .collect()
+    }
+
+    /// Warns if an external address would stay local without `kube-ipvs0`. kube-proxy's mode `ipvs` rejects the unused ports of such an
+    /// address. Its other modes do not, and this proxy does so only if its own load balancer assigned the address.
+    pub(super) fn local_route_warning(self) -> Option<String> {
+        let is_assigned = |ip: &IpAddr| self.inputs.cluster.assigned_addresses(Family::of(*ip)).contains(ip);
+        let ip = ipvs::locally_routed_external_ips().ok()?.into_iter().find(|ip| !is_assigned(ip))?;
+        Some(format!(
+            "the node has a local route for external addresses such as {ip}. IPVS rejects their unused ports, but after a takeover the \
+             node's own ports are reachable on them; close those ports in a firewall"
+        ))
     }
 
     /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both the internal and the external policy. This

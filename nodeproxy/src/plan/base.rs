@@ -190,6 +190,16 @@ fn loopback_guard() -> Rule {
     .with_comment("block incoming localnet connections")
 }
 
+/// The base chain that holds [`loopback_guard`], without its other rules.
+pub(crate) fn loopback_guard_chain() -> Chain {
+    let base = Base {
+        kind: BaseKind::Filter,
+        hook: Hook::Prerouting,
+        priority: PRIORITY_DSTNAT - PRE_DNAT_PRIORITY_OFFSET,
+    };
+    Chain { base: Some(base), ..Chain::new(PRE_DNAT, [loopback_guard()]) }
+}
+
 fn by_port(container: Container) -> Statement {
     Statement::ByPort(container.name().into())
 }

@@ -12,7 +12,7 @@ mod service;
 
 use service_api::address::Family;
 
-pub(crate) use base::{NAT_ENTRY_CHAINS, plan_base, precede_iptables};
+pub(crate) use base::{NAT_ENTRY_CHAINS, loopback_guard_chain, plan_base, precede_iptables};
 pub(crate) use endpoints::outcome_from_outside;
 pub(crate) use endpoints::{Choice, choose, from_outside, of_port};
 pub use layout::{RuleLayout, UnknownLayout};

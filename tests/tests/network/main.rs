@@ -11,6 +11,7 @@ mod api_faults;
 mod drop_in;
 mod guest;
 mod handover;
+mod invalid_packets;
 mod missing_features;
 mod neighbours;
 mod networked;

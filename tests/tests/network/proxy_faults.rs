@@ -1,6 +1,9 @@
 //! What the proxy does and reports when its settings are wrong or its node has a fault.
 
-use std::net::{TcpListener, UdpSocket};
+use std::{
+    net::{TcpListener, TcpStream, UdpSocket},
+    time::Duration,
+};
 
 use rstest::rstest;
 use service_tests::cli::user::has;
@@ -222,4 +225,37 @@ async fn settings_of_newer_kube_proxies_are_honoured() {
     );
     let _ours = node.start_our_proxy("").await;
     assert_eq!(reachable(), ([false, true, false], true));
+}
+
+#[rstest]
+#[case::nftables("")]
+#[case::iptables("--backend=iptables")]
+#[case::named("--service-proxy-name=edge")]
+#[case::named_with_iptables("--service-proxy-name=edge --backend=iptables")]
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_cleanup_does_not_expose_loopback_ports(#[case] flags: &str) {
+    let node = Node::start().await;
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = server.local_addr().unwrap();
+    let connects = move || TcpStream::connect_timeout(&address, Duration::from_millis(500)).is_ok();
+    let is_exposed = || in_namespace("client", connects).join().unwrap();
+    let clean_up = async || {
+        let (status, log) = node.spawn(BINARY, &format!("proxy --cleanup {flags}")).ended().await.unwrap();
+        assert!(status.success(), "{log}");
+    };
+    // The client's own loopback interface is down, so its default route covers 127.0.0.1.
+    sh("ip netns exec client sh -c 'echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet'");
+    node.start_our_proxy(flags).await.terminate().await.unwrap();
+    for _ in 0..2 {
+        clean_up().await;
+        assert!(!is_exposed() && connects());
+    }
+
+    sh("echo 0 >/proc/sys/net/ipv4/conf/all/route_localnet");
+    clean_up().await;
+    assert!(!sh("nft list tables").contains("loopback-guard"));
+    // Without any rule, the client does reach the server.
+    sh("nft flush ruleset; echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet");
+    assert!(is_exposed());
 }

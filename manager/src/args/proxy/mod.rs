@@ -121,6 +121,9 @@ pub struct RunningArgs {
     /// Minimum interval between syncs (default 0s).
     #[arg(long, env = "SCM_MIN_SYNC_PERIOD", value_name = "DURATION")]
     pub(crate) min_sync_period: Option<GoDuration>,
+    /// Takeover checks whose findings are only warnings: legacy-iptables, ipvs-firewall, ipvs-local-addresses, proxy-mode or all.
+    #[arg(long, env = "SCM_IGNORE_TAKEOVER_CHECKS", value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) ignore_takeover_checks: Vec<String>,
 }
 
 /// One-off actions, which the command performs instead of running the proxy.

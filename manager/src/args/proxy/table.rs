@@ -46,7 +46,7 @@ const GROUPS: [(&str, &[Row]); 6] = [
         ("conntrack-udp-timeout-stream", "DURATION", "conntrack.udpStreamTimeout", "Idle timeout of assured UDP flows"),
     ]),
     ("One-off actions", &[
-        ("preflight", "BOOL", "", "Check the kernel, the back end, the API server, the permissions and the memory limit without changing anything, and exit"),
+        ("preflight", "BOOL", "", "Check the kernel, the back end, the API server, the permissions, the memory limit and a takeover from a running kube-proxy without changing anything, and exit"),
         ("init-only", "BOOL", "", "Set the sysctls and exit; needs a privileged container"),
         ("show-endpoints", "NAMESPACE/NAME", "", "Print the endpoints that nftables holds for a Service, and exit"),
         ("write-config-to", "FILE", "", "Write the effective configuration as a KubeProxyConfiguration, and exit"),

@@ -46,7 +46,7 @@ const CONFIG_POLL: Duration = Duration::from_secs(2);
 /// server.
 const CONFIG_RETRY: Duration = Duration::from_mins(1);
 /// The size limit of a ConfigMap.
-const CONFIG_LIMIT: u64 = 1 << 20;
+const CONFIG_MEBIBYTES: u64 = 1;
 
 /// Why the command fails.
 #[derive(Debug, thiserror::Error)]
@@ -131,6 +131,7 @@ pub(super) async fn run(args: ProxyArgs) -> Result<(), CommandError> {
         Action::Cleanup => {
             check_backend(&resolved).await?;
             let settings = &resolved.settings;
+            migrate::keep_loopback_guard(settings.proxy_name.as_deref()).map_err(ProxyError::from)?;
             match &settings.proxy_name {
                 Some(name) => migrate::remove_named_rules(&settings.families, name, None).await,
                 None => migrate::remove_rules(&settings.families, None, false)
@@ -171,12 +172,7 @@ fn load(args: &ProxyArgs) -> Result<(Resolved, String), ProxyError> {
 }
 
 fn read_config(file: &Path) -> io::Result<String> {
-    let text =
-        io::read_to_string(io::Read::take(service_client::source::open_text(file)?, CONFIG_LIMIT + 1))?;
-    if text.len() as u64 > CONFIG_LIMIT {
-        return Err(io::Error::other("the configuration is larger than 1 MiB"));
-    }
-    Ok(text)
+    service_client::settings_file::read_limited(service_client::source::open_text(file)?, CONFIG_MEBIBYTES)
 }
 
 /// Waits until the configuration file has changed and the new configuration passes a check. The caller then exits, so that a restart
@@ -219,6 +215,7 @@ async fn wait_for_valid_config_change(args: &ProxyArgs, in_use: &str) -> PathBuf
 /// Checks the configuration file as it is now, and returns the text that passed.
 async fn check_restart(args: &ProxyArgs) -> Result<String, CommandError> {
     let (resolved, text) = load(args)?;
+    // A failed takeover check does not count, because a restart does not cause a takeover.
     check_settings(&resolved).await?;
     Ok(text)
 }
@@ -261,18 +258,23 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
 }
 
 /// Runs the first part of `--preflight`. This part needs little memory, so a running proxy also uses it to check an edited configuration.
-async fn check_settings(resolved: &Resolved) -> Result<(), CommandError> {
+/// Returns the messages of the failed takeover checks.
+async fn check_settings(resolved: &Resolved) -> Result<Vec<String>, CommandError> {
     check_backend(resolved).await?;
     let Resolved { settings, place, .. } = resolved;
     let client = cluster::connect(place.clone(), ClientHooks::default(), cluster::ContentType::Json).await?;
-    for warning in agent::preflight(&client, settings).await.map_err(ProxyError::from)? {
+    let report = agent::preflight(&client, settings).await.map_err(ProxyError::from)?;
+    for warning in report.warnings {
         tracing::warn!("{warning}");
     }
-    Ok(())
+    Ok(report.failed_checks)
 }
 
 async fn preflight(resolved: Resolved) -> Result<String, CommandError> {
-    check_settings(&resolved).await?;
+    let failed_checks = check_settings(&resolved).await?;
+    if !failed_checks.is_empty() {
+        return Err(ProxyError::from(PreflightError::Takeover(failed_checks)).into());
+    }
     let Resolved { settings, place, content_type, .. } = resolved;
     let client = cluster::connect(place, ClientHooks::default(), content_type).await?;
     agent::rehearse(&client, &settings).await.map_err(ProxyError::from)?;

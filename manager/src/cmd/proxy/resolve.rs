@@ -10,6 +10,7 @@ use service_nodeproxy::{
     agent::Settings,
     config::{Backend, LocalTraffic, Mode, NodePortAddresses, RuleSettings},
     endpoint::ServiceKey,
+    migrate::TakeoverCheck,
     plan::RuleLayout,
     scheduler::Scheduler,
     sysctl::Sysctls,
@@ -87,6 +88,8 @@ pub(super) fn resolve(
     let is_from_kube_proxy =
         file.is_some() || flags.iter().any(|flag| flag.name == "master" || flag.name.starts_with(IPTABLES));
     let default = if is_from_kube_proxy { IPTABLES } else { settings.backend.as_str() };
+    settings.defaults_to_nftables = default == NFTABLES && !fields.has("mode");
+    settings.ignored_checks = ignored_checks(&mut fields)?;
     let expected = "iptables, nftables or ipvs; to replace another mode, add --proxy-mode=nftables";
     let mode = fields.read("mode", default, expected, |text| match text {
         "" | IPTABLES => Some(IPTABLES),
@@ -179,6 +182,18 @@ pub(super) fn resolve(
     })
 }
 
+/// Reads `--ignore-takeover-checks`. As in kubeadm's `--ignore-preflight-errors`, case does not matter, and `all` stands for every check.
+fn ignored_checks(fields: &mut Fields) -> Result<Vec<TakeoverCheck>, InvalidValue> {
+    let expected = "a list of legacy-iptables, ipvs-firewall, ipvs-local-addresses, proxy-mode or all";
+    let checks_named = |name: &str| match name.to_ascii_lowercase().as_str() {
+        "all" => Some(TakeoverCheck::ALL.to_vec()),
+        name => TakeoverCheck::ALL.into_iter().find(|check| check.name() == name).map(|check| vec![check]),
+    };
+    fields.read("--ignore-takeover-checks", "", expected, |text| {
+        Some(items(text).map(checks_named).collect::<Option<Vec<_>>>()?.concat())
+    })
+}
+
 /// The configuration section that holds the masquerade settings. Mode `ipvs` has no such settings, and uses the section `iptables`.
 fn masquerade_section(section: &str) -> &str {
     if section == IPVS { IPTABLES } else { section }
@@ -258,6 +273,7 @@ fn typed_flags(args: &ProxyArgs) -> impl Iterator<Item = ProxyFlag> {
         ("healthz-bind-address", "healthzBindAddress", text(running.healthz_bind_address)),
         ("metrics-bind-address", "metricsBindAddress", text(running.metrics_bind_address)),
         ("bind-address-hard-fail", "bindAddressHardFail", text(running.bind_address_hard_fail)),
+        ("ignore-takeover-checks", "", list(&running.ignore_takeover_checks)),
         ("sync-period", ".syncPeriod", text(running.sync_period)),
         ("min-sync-period", ".minSyncPeriod", text(running.min_sync_period)),
         ("v", "logging.verbosity", text(Some(logging.verbosity).filter(|level| *level > 0))),

@@ -251,3 +251,33 @@ fn a_configuration_in_utf16_is_read() {
     fs::write(&file, bytes).unwrap();
     assert_eq!(read_config(file.path()).unwrap(), "mode: nftables");
 }
+
+#[rstest]
+#[case("", "", true)]
+#[case("--proxy-mode=nftables", "", false)]
+#[case("--proxy-mode=", "", false)]
+#[case("--backend=iptables", "", false)]
+#[case("--master=https://api", "", false)]
+#[case("", "mode: ''", false)]
+#[case("", "mode: nftables", false)]
+fn only_an_unset_mode_defaults_to_nftables(#[case] flags: &str, #[case] file: &str, #[case] defaults: bool) {
+    assert_eq!(resolve_settings(flags, file).unwrap().settings.defaults_to_nftables, defaults);
+}
+
+#[test]
+fn ignored_takeover_checks_accumulate_and_an_unknown_name_lists_the_names() {
+    use service_nodeproxy::migrate::TakeoverCheck::{self, IpvsFirewall, LegacyIptables, ProxyMode};
+    let ignored = |names: &str| {
+        resolve_settings(&format!("--ignore-takeover-checks={names}"), "")
+            .map(|resolved| resolved.settings.ignored_checks)
+    };
+    assert_eq!(ignored("").unwrap(), []);
+    assert_eq!(ignored("all").unwrap(), TakeoverCheck::ALL);
+    let repeated = ignored("Proxy-Mode,ipvs-firewall --ignore-takeover-checks=legacy-iptables");
+    assert_eq!(repeated.unwrap(), [ProxyMode, IpvsFirewall, LegacyIptables]);
+    let error = ignored("all,swap").unwrap_err().to_string();
+    assert!(
+        error.contains("swap") && TakeoverCheck::ALL.iter().all(|check| error.contains(check.name())),
+        "{error}"
+    );
+}

@@ -7,12 +7,16 @@ use service_api::address::Family;
 
 use super::Agent;
 use crate::{
-    config::Backend,
+    config::{Backend, Mode},
     endpoint::ServiceKey,
     migrate::{self, FilterChain, FilterTable, Placement},
     names::TABLE,
+    sysctl::BooleanSysctl,
     track::ServiceInfo,
 };
+
+const CANNOT_DROP_INVALID: &str = "cannot add the rule of KUBE-FORWARD that drops invalid packets, so a segment outside the TCP window \
+    can reset a connection; retrying at each resync. Set conntrack.tcpBeLiberal to do without the rule";
 
 /// The state of the two chains.
 ///
@@ -21,6 +25,8 @@ use crate::{
 pub(super) struct Firewall {
     /// Whether the node was served without `KUBE-FORWARD`: in mode `nftables`, or by a proxy that did not write the chain.
     appends_forward_jump: bool,
+    /// The families in which an earlier process of this proxy maintained `KUBE-FORWARD`.
+    inherited_families: Vec<Family>,
     /// The families that may have been served without `KUBE-NODEPORTS`, until that chain has been written.
     upgraded_families: Vec<Family>,
     /// The health check node ports at the last write.
@@ -35,10 +41,11 @@ impl Firewall {
         let has = |family, chain| migrate::has_chain(family, TABLE, chain);
         let upgraded_families: Vec<Family> =
             families.iter().copied().filter(|family| has(*family, "nat-prerouting")).collect();
+        let inherited_families: Vec<Family> =
+            upgraded_families.iter().copied().filter(|family| has(*family, "early/nat-prerouting")).collect();
         Self {
-            appends_forward_jump: upgraded_families
-                .iter()
-                .any(|family| !has(*family, "early/nat-prerouting")),
+            appends_forward_jump: inherited_families != upgraded_families,
+            inherited_families,
             upgraded_families,
             health_ports: HashMap::new(),
             has_failed: false,
@@ -75,8 +82,13 @@ impl Agent {
     /// Writes each chain that is missing or outdated. With `is_startup`, it writes both chains in any case.
     pub(super) async fn maintain_firewall(&mut self, is_startup: bool) {
         if !self.maintains_firewall() {
-            return;
+            return self.stop_dropping_invalid_packets().await;
         }
+        // kube-proxy has this rule only in mode `iptables`, and only if conntrack checks the TCP window.
+        let drops_invalid = self.settings.mode == Mode::Iptables
+            && !self.settings.sysctls.tcp_be_liberal
+            && !BooleanSysctl::tcp_be_liberal().is_on();
+        let mark = self.rules.mark;
         let (firewall, mut failure) = (&mut self.firewall, None);
         let services = self.cluster.services();
         firewall.health_ports =
@@ -85,13 +97,24 @@ impl Agent {
         for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
         {
             let table = FilterTable::of(family).await;
-            let forward = FilterChain::Forward { mark: self.rules.mark };
+            let drops_invalid = drops_invalid && !table.may_be_the_wrong_variant().await;
+            let forward = FilterChain::Forward { mark, drops_invalid };
             for (chain, is_upgrade) in [
                 (forward, is_startup && firewall.appends_forward_jump),
                 (firewall.node_ports_chain(family), firewall.upgraded_families.contains(&family)),
             ] {
                 let placement = if is_upgrade { Placement::BelowBans } else { Placement::Top };
-                match table.maintain(&chain, placement, is_startup).await {
+                let mut result = table.maintain(&chain, placement, is_startup).await;
+                if result.is_err() && matches!(chain, FilterChain::Forward { drops_invalid: true, .. }) {
+                    // The firewall must accept Service traffic even without that rule.
+                    result = table
+                        .maintain(&FilterChain::Forward { mark, drops_invalid: false }, placement, is_startup)
+                        .await;
+                    if result.is_ok() {
+                        self.reporter.warn_once(CANNOT_DROP_INVALID.to_owned());
+                    }
+                }
+                match result {
                     Ok(()) if matches!(chain, FilterChain::NodePorts(_)) => {
                         firewall.upgraded_families.retain(|upgraded| *upgraded != family);
                     }
@@ -109,6 +132,22 @@ impl Agent {
                 "{failure}; if the node's firewall drops packets, make it accept packets with the conntrack state DNAT in FORWARD, \
                  and the health check node ports in INPUT"
             ));
+        }
+    }
+
+    /// Removes the rule for invalid packets after a change to mode `nftables`. The rest of `KUBE-FORWARD` stays, because a firewall may
+    /// need it.
+    async fn stop_dropping_invalid_packets(&mut self) {
+        if self.settings.proxy_name.is_some() || self.settings.backend != Backend::Nftables {
+            return;
+        }
+        let chain = FilterChain::Forward { mark: self.rules.mark, drops_invalid: false };
+        for family in std::mem::take(&mut self.firewall.inherited_families) {
+            if let Err(error) =
+                FilterTable::of(family).await.maintain(&chain, Placement::BelowBans, false).await
+            {
+                tracing::warn!(%family, %error, "cannot update KUBE-FORWARD, which may still drop invalid packets");
+            }
         }
     }
 

@@ -415,7 +415,7 @@ impl Agent {
             let is_first_sync = !self.health.is_ready();
             self.health.updated();
             if is_first_sync {
-                self.health.set_started();
+                self.health.set_started(true);
                 let services = self.cluster.services().count();
                 tracing::info!(services, transactions = report.transactions, "the rules are in the kernel");
             }
@@ -528,9 +528,7 @@ impl Agent {
 
     /// The periodic check for changes that no watch reports.
     async fn resync(&mut self) {
-        if self.takeover == Takeover::Impossible {
-            self.takeover = Takeover::Unchecked;
-        }
+        self.recheck_takeover().await;
         self.log_overlap_warnings();
         self.log_firewall_warnings().await;
         if self.first_synced_at.is_none() || !self.role.writes_rules() {

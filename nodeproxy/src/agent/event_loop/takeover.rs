@@ -4,7 +4,7 @@ use super::Agent;
 use crate::{
     agent::{
         overlaps,
-        preflight::{closed_addresses, node_warnings, replacement},
+        preflight::{closed_addresses, node_warnings, replacement, takeover_checks},
     },
     sync::PlanInputs,
 };
@@ -13,7 +13,8 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Takeover {
     Unchecked,
-    /// The kernel does not support the rules, or the Node is unusable. Each resync checks this again.
+    /// The kernel does not support the rules, the Node is unusable, or a takeover check fails. Each resync checks this again. The proxy still
+    /// takes over if the other proxy stops.
     Impossible,
     Possible,
     /// The kernel rejects this proxy's rules for some Services. The previous proxy's rules may still serve those Services, so they are
@@ -23,17 +24,18 @@ pub(super) enum Takeover {
 }
 
 impl Agent {
-    /// Checks the kernel and the Node while another proxy serves the node. `/startupz` passes only if both are usable.
+    /// Checks the kernel, the Node and the effects of a takeover while another proxy serves the node. `/startupz` passes only if all pass.
     pub(super) async fn check_takeover(&mut self) {
         self.log_node_warnings().await;
         let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
-        let obstacle = self.dataplane.check_support(inputs).await.err().map(|error| error.to_string());
-        if let Some(obstacle) = &obstacle {
+        let unsupported = self.dataplane.check_support(inputs).await.err().map(|error| error.to_string());
+        let obstacles: Vec<String> = unsupported.into_iter().chain(self.failed_checks().await).collect();
+        for obstacle in &obstacles {
             self.reporter.warn_once(format!(
                 "this proxy cannot take over, so do not stop the other proxy: {obstacle}"
             ));
-            self.takeover = Takeover::Impossible;
-        } else if self.node_readiness_problem().is_some() {
+        }
+        if !obstacles.is_empty() || self.node_readiness_problem().is_some() {
             self.takeover = Takeover::Impossible;
         } else {
             if self.settings.sysctls.are_read_only() {
@@ -42,11 +44,33 @@ impl Agent {
                      runs --init-only, as the chart's does by default, add them to /etc/sysctl.d"
                 );
             }
-            self.health.set_started();
+            self.health.set_started(true);
             self.takeover = Takeover::Possible;
         }
-        self.health.set_obstacle(obstacle);
+        self.health.set_obstacle((!obstacles.is_empty()).then(|| obstacles.join("\n")));
         self.log_kernel_warnings();
+    }
+
+    /// Schedules another [`Self::check_takeover`] if the last one failed, or if a firewall, a route or a Service that has appeared since
+    /// then fails a takeover check.
+    pub(super) async fn recheck_takeover(&mut self) {
+        if self.takeover == Takeover::Possible && !self.failed_checks().await.is_empty() {
+            self.health.set_started(false);
+            self.takeover = Takeover::Unchecked;
+        } else if self.takeover == Takeover::Impossible {
+            self.takeover = Takeover::Unchecked;
+        }
+    }
+
+    /// Returns the messages of the failed takeover checks, and logs the findings of the ignored ones.
+    async fn failed_checks(&mut self) -> Vec<String> {
+        let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
+        let (ignored, failed) =
+            takeover_checks(inputs, &self.settings, self.handover.predecessor_mode()).await;
+        for warning in ignored {
+            self.reporter.warn_once(warning);
+        }
+        failed
     }
 
     /// Updates the state after a sync. Returns whether the previous proxy's rules have just become unnecessary.

@@ -14,6 +14,7 @@ use service_api::address::Family;
 use crate::{
     endpoint::Protocol,
     migrate::netlink::has_chain,
+    names::DRAIN_TABLE,
     nft::{
         model::{
             Base, BaseKind, Chain, Container, Element, Hook, Key, PRIORITY_DSTNAT, PRIORITY_SRCNAT, Rule,
@@ -27,7 +28,6 @@ use crate::{
     track::Cluster,
 };
 
-const TABLE: &str = "ipvs-drain";
 const INPUT: &str = "input";
 /// An empty chain. A `goto` to this chain accepts the packet.
 const ALLOW: &str = "allow";
@@ -79,12 +79,12 @@ impl Guard {
     }
 
     pub(super) fn is_in_kernel(&self) -> bool {
-        self.families().all(|family| has_chain(family, TABLE, INPUT))
+        self.families().all(|family| has_chain(family, DRAIN_TABLE, INPUT))
     }
 
     /// Replaces each family's table atomically.
     pub(super) fn write(&self) -> Result<(), RunError> {
-        let mut kernel = Netlink::open()?.for_table(TABLE);
+        let mut kernel = Netlink::open()?.for_table(DRAIN_TABLE);
         self.families().try_for_each(|family| kernel.apply(&self.operations(family), family).map(drop))
     }
 
@@ -154,15 +154,15 @@ fn chains() -> [Chain; 4] {
 
 /// When a previous process began the drain.
 pub(super) fn recorded_start() -> Option<Timestamp> {
-    let table = Netlink::open().ok()?.for_table(TABLE).read(Family::V4).ok()?;
+    let table = Netlink::open().ok()?.for_table(DRAIN_TABLE).read(Family::V4).ok()?;
     let seconds = table.chains.keys().find_map(|name| name.strip_prefix(START_TIME_PREFIX)?.parse().ok())?;
     Timestamp::from_second(seconds).ok()
 }
 
 pub(super) fn remove() -> Result<(), RunError> {
     for family in [Family::V4, Family::V6] {
-        if has_chain(family, TABLE, INPUT) {
-            Netlink::open()?.for_table(TABLE).apply(&[Op::DeleteTable], family)?;
+        if has_chain(family, DRAIN_TABLE, INPUT) {
+            Netlink::open()?.for_table(DRAIN_TABLE).apply(&[Op::DeleteTable], family)?;
         }
     }
     Ok(())

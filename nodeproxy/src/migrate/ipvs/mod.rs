@@ -27,6 +27,7 @@ use service_api::address::Family;
 
 use super::{has_nftables, netlink::has_chain};
 use crate::{
+    addresses,
     names::IPVS_CANARY,
     nft::{run::RunError, wire::SocketError},
     sync::PlanInputs,
@@ -236,6 +237,13 @@ impl Drain {
 pub fn remove_ipvs(settings: &DrainSettings) -> io::Result<()> {
     let drain = Drain::find(settings, None).map_err(io::Error::other)?;
     drain.map_or(Ok(()), |drain| drain.end().map_err(io::Error::other))
+}
+
+/// The external addresses on `kube-ipvs0` that are also local because of a route, such as one that a cloud's agent has added.
+pub(super) fn locally_routed_external_ips() -> Result<Vec<IpAddr>, SocketError> {
+    let bound = &ipsets::external_ips()? & &Interface::read()?.service_ips;
+    let ranges = addresses::local_ranges(addresses::interface_index(interface::NAME)?)?;
+    Ok(bound.into_iter().filter(|ip| ranges.iter().any(|range| range.contains(ip))).collect())
 }
 
 /// How IPVS is used on a node that kube-proxy has set up.

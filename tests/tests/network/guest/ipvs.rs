@@ -368,14 +368,87 @@ async fn behaviour_that_only_ipvs_provides_is_reported_before_the_takeover() {
     let flows = start_flows();
     sh("iptables -A INPUT -p tcp --dport 30078 -j DROP");
     assert_eq!(request("outside", Tcp, "192.0.2.1:30078"), Err(TimedOut));
-    let ours = take_over(&node, upstream, "").await;
+    let ours = take_over(&node, upstream, "--ignore-takeover-checks=ipvs-firewall").await;
     request("outside", Tcp, "192.0.2.1:30078").unwrap();
     has(ours.output().split_once("taking over").unwrap().0, &["a takeover opens the node ports"]);
     assert_new_connections_work();
     assert_eq!(failures(&flows).await, []);
 }
 
-/// Release 0.3.0 deleted only the interface kube-ipvs0, and left the virtual servers behind.
+/// Returns the takeover checks that `--preflight` fails.
+async fn failed_checks(node: &Node) -> Vec<String> {
+    let (status, log) = node.spawn(BINARY, "proxy --preflight").ended().await.unwrap();
+    let names =
+        log.split("the takeover check ").skip(1).map(|rest| rest.split(' ').next().unwrap().to_owned());
+    let names: Vec<String> = names.collect();
+    assert_eq!(status.success(), names.is_empty(), "{log}");
+    names
+}
+
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn a_firewall_in_the_input_hook_fails_a_takeover_check() {
+    let node = start_node().await;
+    sh("iptables -P FORWARD DROP; iptables -N KUBE-FIREWALL; iptables -A INPUT -j KUBE-FIREWALL; iptables -A INPUT -i lo -j ACCEPT
+        iptables -A KUBE-FIREWALL ! -s 127.0.0.0/8 -d 127.0.0.0/8 -j DROP");
+    let _upstream = start_kube_proxy(&node).await;
+    assert_eq!(failed_checks(&node).await, [""; 0]);
+    let native = |rule: &str| {
+        format!(
+            "echo 'table inet own {{ chain zone {{ {rule}; }}; chain in {{ type filter hook input priority 0; jump zone; }}; }}' | nft -f -"
+        )
+    };
+    for (add, remove) in [
+        (
+            "ip6tables -N zone; ip6tables -A zone -s 2001:db8::2 -j REJECT; ip6tables -A INPUT -i to-outside -j zone",
+            "ip6tables -F zone",
+        ),
+        (
+            "xtables-legacy-multi iptables -A INPUT -p udp -j DROP; for s in save restore; do ln -s xtables-legacy-multi /sbin/iptables-legacy-$s; done",
+            "xtables-legacy-multi iptables -F INPUT",
+        ),
+        (&native("tcp dport 30078 reject"), "nft delete table inet own"),
+        (&native("tcp dport vmap { 30078 : drop }"), "nft delete table inet own"),
+    ] {
+        sh(add);
+        assert_eq!(failed_checks(&node).await, ["ipvs-firewall"], "{add}");
+        sh(remove);
+    }
+
+    // A waiting proxy follows the firewall.
+    let _ours = start_waiting_proxy(&node, "--sync-period=5s").await;
+    sh("iptables -P INPUT DROP");
+    until("the check fails", || get("127.0.0.1:10300/startupz").contains("ip filter INPUT")).await;
+    sh("iptables -P INPUT ACCEPT");
+    until("the check passes", || get("127.0.0.1:10300/startupz").ends_with("200")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn a_local_route_for_an_external_address_fails_a_takeover_check() {
+    let node = start_node().await;
+    // IPVS does not close the ports of an address on one of the node's interfaces, and only marked packets use a transparent proxy's table.
+    sh("ip addr add 203.0.113.79/32 dev to-outside; ip route add local 203.0.113.0/24 dev lo table 100");
+    let upstream = start_kube_proxy(&node).await;
+    request("outside", Tcp, "203.0.113.79:22").unwrap();
+    assert_eq!(failed_checks(&node).await, [""; 0]);
+    sh("ip route add local 2001:db8:1::/64 dev lo");
+    assert_eq!(failed_checks(&node).await, ["ipvs-local-addresses"]);
+    sh("ip route delete local 2001:db8:1::/64 dev lo; ip route append local 198.51.100.77 dev to-outside");
+    assert_node_is_closed_on_service_addresses();
+    assert_eq!(failed_checks(&node).await, ["ipvs-local-addresses"]);
+
+    // Accepting the finding has the effect that it describes.
+    let mut ours =
+        take_over(&node, upstream, "--ignore-takeover-checks=ipvs-local-addresses --ipvs-drain-timeout=0s")
+            .await;
+    has(ours.output().split_once("taking over").unwrap().0, &["external addresses such as 198.51.100.77"]);
+    until_logged(&mut ours, DRAINED).await;
+    request("outside", Tcp, "198.51.100.77:22").unwrap();
+    assert_eq!(failed_checks(&node).await, [""; 0]);
+}
+
+/// An administrator may have deleted only the interface kube-ipvs0.
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
 async fn virtual_servers_without_their_interface_are_removed() {

@@ -1,5 +1,6 @@
 //! Tests that only one proxy writes a node's rules, even when our proxy runs alongside kube-proxy or another instance of itself.
 
+mod checks;
 mod faults;
 mod matrix;
 mod upgrade;
