@@ -401,8 +401,7 @@ fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             && !is_down
             && case.snapshot.hand_written_endpoints.contains(case.key)
         {
-            let outlook =
-                " Another client edited it, and the edit stays until the Service or one of its pods changes.";
+            let outlook = " Another client edited it, and the edit stays until the Service or one of its pods changes, or for up to a day.";
             findings.push(Code::EndpointsDiffer.warning(message() + outlook).with_fix(Fix::KeepOrUndoEdit));
         } else if matches!(endpoints.state, "ToUpdate" | "ToCreate" | "ToDelete") {
             findings.push(if is_down {
