@@ -64,6 +64,7 @@ pub mod metrics;
 pub mod objects;
 pub mod protobuf;
 pub mod retry;
+pub mod settings_file;
 pub mod source;
 pub mod status;
 pub mod text;

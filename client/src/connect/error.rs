@@ -6,6 +6,7 @@ use kube::config::{InClusterError, KubeconfigError};
 
 use super::{kubeconfig::FileError, tls, token_file::TokenFileError};
 use crate::error::{single_line, with_causes};
+use crate::settings_file::exceeded_yaml_limit;
 
 /// How long to wait for the API server at start-up.
 pub(super) const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -125,6 +126,9 @@ fn describe_kubeconfig(error: &FileError) -> String {
         FileError::Read(KubeconfigError::ReadConfig(source, _)) => {
             format!("{source}; check --kubeconfig or KUBECONFIG")
         }
+        FileError::Read(KubeconfigError::Parse(error)) if let Some(limit) = exceeded_yaml_limit(error) => {
+            limit
+        }
         error => with_causes(error).replacen("YAML: error: ", "YAML: ", 1),
     }
 }
@@ -165,6 +169,11 @@ fn invalid_server(server: &str) -> String {
 fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => format!("HTTP {}: {}", status.code, single_line(&status.message)),
+        // kube's message would print the proxy's password.
+        kube::Error::ProxyProtocolUnsupported { proxy_url } => format!(
+            "the proxy's scheme {:?} is not supported; use http, https, socks5 or socks5h",
+            proxy_url.scheme_str().unwrap_or_default()
+        ),
         error => {
             with_causes(error)
                 + tls::rustls_limitation(error)

@@ -2,7 +2,6 @@
 
 use std::{
     fs::File,
-    io,
     path::{Path, PathBuf},
 };
 
@@ -18,6 +17,10 @@ use super::{
     lenient,
     proxy::{Environment, ProxyError},
 };
+use crate::settings_file::read_limited;
+
+/// The largest kubeconfig file, which has room for thousands of clusters with inline certificates.
+const MAX_MEBIBYTES: u64 = 64;
 
 /// Why no server can be determined from a kubeconfig.
 #[derive(Debug, thiserror::Error)]
@@ -130,8 +133,9 @@ pub(super) fn read(
 fn read_file(file: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let text = File::open(file)
         .and_then(|opened| {
-            io::read_to_string(
+            read_limited(
                 DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(opened),
+                MAX_MEBIBYTES,
             )
         })
         .map_err(|error| KubeconfigError::ReadConfig(error, file.to_owned()))?;

@@ -338,6 +338,55 @@ async fn an_http_proxy_gets_a_connect_request_with_its_credentials() {
 }
 
 #[rstest]
+#[tokio::test]
+async fn a_socks_proxy_is_asked_for_the_servers_name(#[values("socks5", "socks5h", "SOCKS5H")] scheme: &str) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut config = Config::new("http://api.invalid:8080".parse().unwrap());
+    config.proxy_url = Some(format!("{scheme}://{}", listener.local_addr().unwrap()).parse().unwrap());
+    let client = client(config, Source::default(), ClientHooks::default()).await.unwrap();
+    tokio::spawn(async move { client.apiserver_version().await });
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let (mut greeting, mut request) = ([0; 3], [0; 18]);
+    stream.read_exact(&mut greeting).await.unwrap();
+    stream.write_all(&[5, 0]).await.unwrap();
+    stream.read_exact(&mut request).await.unwrap();
+    assert_eq!((greeting, &request), ([5, 1, 0], b"\x05\x01\x00\x03\x0bapi.invalid\x1f\x90"));
+}
+
+#[rstest]
+#[case("socks5://proxy", "proxy:1080")]
+#[case("socks5h://me:secret@[fd00::1]/", "[fd00::1]:1080")]
+#[case("socks5h://proxy:9050", "proxy:9050")]
+fn a_socks_proxy_has_the_default_port_of_socks(#[case] url: &str, #[case] expected: &str) {
+    assert_eq!(transport::socks_address(&url.parse().unwrap()).authority().unwrap(), expected);
+}
+
+#[tokio::test]
+async fn an_unsupported_proxy_is_reported_without_its_password() {
+    let mut config = Config::new("http://api.invalid".parse().unwrap());
+    config.proxy_url = Some("socks4://me:secret@proxy.invalid".parse().unwrap());
+    let error = client(config, Source::default(), ClientHooks::default()).await.err().unwrap().to_string();
+    assert!(error.contains("\"socks4\" is not supported") && !error.contains("secret"), "{error}");
+}
+
+#[test]
+fn a_kubeconfig_beyond_a_limit_gets_a_plain_message() {
+    let message = |file: &std::path::Path| {
+        let (file, source) =
+            kubeconfig::read(&[file.to_owned()], None, None, &proxy::Environment::default()).unwrap_err();
+        ClusterError::Kubeconfig { file, source }.to_string()
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("x: [{}]", "0,".repeat(250_000))).unwrap();
+    assert!(
+        message(file.path())
+            .ends_with("exceeds the limit of 250000 values once its YAML aliases are expanded")
+    );
+    file.as_file().set_len(1 << 30).unwrap();
+    assert!(message(file.path()).contains("the file exceeds the limit of 64 MiB"));
+}
+
+#[rstest]
 #[case("v1.29.4-eks-036c24b", true)]
 #[case("v1.9.0", true)]
 #[case("v1.30.0+k3s1", false)]

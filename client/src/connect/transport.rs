@@ -70,6 +70,8 @@ const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 const MAX_MULTIPLEXED_WRITES: usize = 32;
 /// The maximum number of times that a request is resent because its connection closed before the server accepted it.
 const MAX_RESENDS: usize = 5;
+/// The default port of a SOCKS proxy (RFC 1928).
+const SOCKS_PORT: u16 = 1080;
 
 /// Sends requests to one server, adding its base URL and credentials.
 pub(super) type Transport = BoxService<Request<Body>, Response<Box<DynBody>>, BoxError>;
@@ -88,9 +90,11 @@ pub(super) fn build(
         tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
     }
     let name = server_name(config)?;
-    let new_pool = match config.proxy_url.as_ref().map(|url| (url, url.scheme_str())) {
+    let scheme = config.proxy_url.as_ref().and_then(Uri::scheme_str).map(str::to_ascii_lowercase);
+    let new_pool = match config.proxy_url.as_ref().map(|url| (url, scheme.as_deref())) {
         None => pool_factory(tls, &name, tcp()),
-        Some((url, Some("socks5"))) => pool_factory(tls, &name, socks(url)),
+        // As in kubectl, the proxy resolves names with either spelling.
+        Some((url, Some("socks5" | "socks5h"))) => pool_factory(tls, &name, socks(url)),
         Some((url, Some("http" | "https"))) => {
             let proxy = HttpsConnector::new(tcp(), tls.clone(), false, Arc::clone(&name));
             pool_factory(tls, &name, tunnel(url, proxy))
@@ -145,11 +149,17 @@ fn tunnel<C>(proxy: &Uri, connector: C) -> Tunnel<C> {
 }
 
 fn socks(proxy: &Uri) -> SocksV5<HttpConnector> {
-    let socks = SocksV5::new(proxy.clone(), tcp());
+    let socks = SocksV5::new(socks_address(proxy), tcp());
     match proxy_credentials(proxy) {
         Some([user, password]) => socks.with_auth(user, password),
         None => socks,
     }
+}
+
+/// The address of a SOCKS proxy. Without a port, the TCP connector would assume that of HTTP.
+pub(super) fn socks_address(proxy: &Uri) -> Uri {
+    let (host, port) = (proxy.host().unwrap_or_default(), proxy.port_u16().unwrap_or(SOCKS_PORT));
+    format!("socks5://{host}:{port}").parse().unwrap_or_else(|_| proxy.clone())
 }
 
 fn proxy_authorization(proxy: &Uri) -> Option<HeaderValue> {

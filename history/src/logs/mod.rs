@@ -16,6 +16,7 @@ mod select;
 
 pub use self::line::Line;
 pub use self::reader::{Entry, Reader};
+pub use self::records::Record;
 pub use self::render::{Form, render, unreadable};
 pub use self::scan::find_lines;
 pub use self::select::{ObjectName, ObjectNameError, ObjectNames, Selection};

@@ -4,12 +4,11 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead as _, BufReader, Read};
 
 use super::Line;
-use super::records::{Joiner, MAX_RECORD_BYTES};
+use super::records::{Joiner, MAX_RECORD_BYTES, Record};
 use super::scan::find_lines;
 
-/// A parsed log line of this program, or the raw bytes of a record that contains no such line. A record is one line of input, or several
-/// lines that were joined because they belong together.
-pub type Entry = Result<Line, Vec<u8>>;
+/// A parsed log line of this program, or a record that contains no such line.
+pub type Entry = Result<Line, Record>;
 
 /// Reads a log in any of our formats, even if the log is embedded in the output of another program.
 #[derive(Debug)]
@@ -17,6 +16,8 @@ pub struct Reader<R> {
     input: BufReader<R>,
     joiner: Joiner,
     entries: VecDeque<Entry>,
+    /// Whether the last read stopped at the limit, before the end of a line.
+    is_within_line: bool,
     at_end: bool,
 }
 
@@ -24,7 +25,13 @@ impl<R: Read> Reader<R> {
     /// Creates a reader, which buffers `input`.
     pub fn new(input: R) -> Self {
         let input = BufReader::with_capacity(1 << 16, input);
-        Self { input, joiner: Joiner::default(), entries: VecDeque::new(), at_end: false }
+        Self {
+            input,
+            joiner: Joiner::default(),
+            entries: VecDeque::new(),
+            is_within_line: false,
+            at_end: false,
+        }
     }
 
     /// Returns the next entry, or `None` at the end. Calls `before_waiting` before each read that may block, so that the
@@ -35,7 +42,7 @@ impl<R: Read> Reader<R> {
                 before_waiting();
             }
             for record in self.read_records()? {
-                let text = String::from_utf8_lossy(&record);
+                let text = String::from_utf8_lossy(&record.bytes);
                 let mut lines = find_lines(&text);
                 // Text that was copied from a web page or a chat has no-break spaces.
                 if lines.is_empty() && text.contains('\u{a0}') {
@@ -51,16 +58,26 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads one line of input, and returns the records that it completes.
-    fn read_records(&mut self) -> io::Result<Vec<Vec<u8>>> {
+    fn read_records(&mut self) -> io::Result<Vec<Record>> {
         let mut line = Vec::new();
         if self.input.by_ref().take(MAX_RECORD_BYTES as u64).read_until(b'\n', &mut line)? == 0 {
             self.at_end = true;
             return Ok(self.joiner.finish());
         }
+        let mut is_continuation =
+            std::mem::replace(&mut self.is_within_line, !matches!(line.last(), Some(b'\n' | b'\r')));
         while matches!(line.last(), Some(b'\n' | b'\r')) {
             line.pop();
         }
-        Ok(line.split(|byte| *byte == b'\r').flat_map(|line| self.joiner.push(line.to_vec())).collect())
+        let record = |line: &[u8]| Record {
+            bytes: line.to_vec(),
+            is_continuation: std::mem::take(&mut is_continuation),
+        };
+        Ok(line
+            .split(|byte| *byte == b'\r')
+            .map(record)
+            .flat_map(|record| self.joiner.push(record))
+            .collect())
     }
 }
 
@@ -81,6 +98,10 @@ mod tests {
 
     fn entry(line: &str) -> Entry {
         parse(line).ok_or_else(|| panic!("not a log line: {line}"))
+    }
+
+    fn unrecognized(bytes: &[u8]) -> Entry {
+        Err(Record { bytes: bytes.to_vec(), is_continuation: false })
     }
 
     fn cri(stream_and_tag: &str, content: &[u8]) -> Vec<u8> {
@@ -140,8 +161,23 @@ mod tests {
     fn a_record_without_its_end_is_kept_and_does_not_affect_the_next() {
         let start = &JSON.as_bytes()[..50];
         let input = [cri("stderr P", start), cri("stderr F", JSON.as_bytes()), cri("stderr P", start)];
-        assert_eq!(read(input.concat()), [Err(start.to_vec()), entry(JSON), Err(start.to_vec())]);
-        assert_eq!(read(format!("{{\n{TEXT}")), [Err(b"{".to_vec()), entry(TEXT)]);
+        assert_eq!(read(input.concat()), [unrecognized(start), entry(JSON), unrecognized(start)]);
+        assert_eq!(read(format!("{{\n{TEXT}")), [unrecognized(b"{"), entry(TEXT)]);
+    }
+
+    #[rstest]
+    fn the_later_pieces_of_a_long_line_are_continuations(#[values(false, true)] is_cri: bool) {
+        let piece = [b'x'; MAX_RECORD_BYTES / 2];
+        let long = if is_cri {
+            [cri("stderr P", &piece).repeat(4), cri("stderr F", b"x")].concat()
+        } else {
+            [&piece.repeat(4)[..], b"x\n"].concat()
+        };
+        let entries = read([&long[..], &long, TEXT.as_bytes()].concat());
+        let continues: Vec<_> =
+            entries.into_iter().map(|entry| entry.err().map(|record| record.is_continuation)).collect();
+        let pieces = [Some(false), Some(true), Some(true)];
+        assert_eq!(continues, [&pieces[..], &pieces, &[None]].concat());
     }
 
     #[test]
@@ -160,7 +196,7 @@ mod tests {
     fn a_reformatted_log_is_read() {
         let object: serde_json::Value = serde_json::from_str(JSON).unwrap();
         let array = read(format!("{:#}", json!([object, object])));
-        assert_eq!(array, [Err(b"[".to_vec()), entry(JSON), entry(JSON), Err(b"]".to_vec())]);
+        assert_eq!(array, [unrecognized(b"["), entry(JSON), entry(JSON), unrecognized(b"]")]);
         assert_eq!(read(format!("{TEXT}\r{LOGFMT}\r")), [entry(TEXT), entry(LOGFMT)]);
         assert_eq!(read(TEXT.replace(' ', "\u{a0}")), [entry(TEXT)]);
     }

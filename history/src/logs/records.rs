@@ -2,7 +2,7 @@
 //!
 //! Container runtimes split a line at 16 KiB, and `jq` and `journalctl -o json-pretty` spread an object over many lines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
@@ -10,6 +10,15 @@ use super::parse::{Header, leading_time};
 
 /// A record that is longer than this is cut into pieces, so that a reader's memory use is bounded.
 pub(super) const MAX_RECORD_BYTES: usize = 1 << 20;
+
+/// One line of input, or several lines that were joined because they belong together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Record {
+    /// The content, without a line ending.
+    pub bytes: Vec<u8>,
+    /// Whether this continues a record that was cut because of its length.
+    pub is_continuation: bool,
+}
 
 /// The sequence to which a fragment belongs. A runtime interleaves the fragments of a container's two streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -90,44 +99,50 @@ impl Fragment {
 /// Holds the incomplete records of one input.
 #[derive(Debug, Default)]
 pub(super) struct Joiner {
-    incomplete: BTreeMap<Stream, Vec<u8>>,
+    incomplete: BTreeMap<Stream, Record>,
+    /// The streams whose last record was cut.
+    cut: BTreeSet<Stream>,
 }
 
 impl Joiner {
     /// Takes a line without its terminator, and returns the records that it completes.
-    pub(super) fn push(&mut self, line: Vec<u8>) -> Vec<Vec<u8>> {
+    pub(super) fn push(&mut self, line: Record) -> Vec<Record> {
         let mut records = Vec::new();
         // An indented JSON object ends at the first line that is neither indented nor its closing brace.
-        if !matches!(line[..], [b' ' | b'\t', ..] | [b'}']) {
+        if !matches!(line.bytes[..], [b' ' | b'\t', ..] | [b'}']) {
             records.extend(self.incomplete.remove(&Stream::IndentedJson));
         }
         let fragment = Fragment::parse_indented_json(
-            &line,
-            self.incomplete.get(&Stream::IndentedJson).map(Vec::as_slice),
+            &line.bytes,
+            self.incomplete.get(&Stream::IndentedJson).map(|record| record.bytes.as_slice()),
         )
-        .or_else(|| Fragment::parse_cri(&line))
-        .or_else(|| Fragment::parse_docker(&line));
+        .or_else(|| Fragment::parse_cri(&line.bytes))
+        .or_else(|| Fragment::parse_docker(&line.bytes));
+        let is_continuation =
+            fragment.as_ref().is_some_and(|part| self.cut.remove(&part.stream) && !part.starts_a_log_line());
         // A line that is complete on its own needs no joining.
         let Some(fragment) =
             fragment.filter(|part| !part.is_last || self.incomplete.contains_key(&part.stream))
         else {
-            records.push(line);
+            records.push(Record { is_continuation: line.is_continuation || is_continuation, ..line });
             return records;
         };
         // grep may have dropped the end of the previous record, and that incomplete record must not absorb this new log line.
         if fragment.starts_a_log_line() {
             records.extend(self.incomplete.remove(&fragment.stream));
         }
-        let record = self.incomplete.entry(fragment.stream).or_default();
-        record.extend(fragment.content);
-        if fragment.is_last || record.len() >= MAX_RECORD_BYTES {
+        let record =
+            self.incomplete.entry(fragment.stream).or_insert(Record { bytes: Vec::new(), is_continuation });
+        record.bytes.extend(fragment.content);
+        if fragment.is_last || record.bytes.len() >= MAX_RECORD_BYTES {
+            self.cut.extend((!fragment.is_last).then_some(fragment.stream));
             records.extend(self.incomplete.remove(&fragment.stream));
         }
         records
     }
 
     /// Returns the records that are still incomplete at the end of the input.
-    pub(super) fn finish(&mut self) -> Vec<Vec<u8>> {
+    pub(super) fn finish(&mut self) -> Vec<Record> {
         std::mem::take(&mut self.incomplete).into_values().collect()
     }
 }
@@ -140,7 +155,9 @@ mod tests {
     fn a_record_without_an_end_does_not_grow_without_limit() {
         let fragment = format!("2026-01-01T00:00:00Z stderr P {}", "x".repeat(MAX_RECORD_BYTES / 2));
         let mut joiner = Joiner::default();
-        let completed: Vec<usize> = (0..4).map(|_| joiner.push(fragment.clone().into()).len()).collect();
+        let completed: Vec<usize> = (0..4)
+            .map(|_| joiner.push(Record { bytes: fragment.clone().into(), is_continuation: false }).len())
+            .collect();
         assert_eq!(completed, [0, 1, 0, 1]);
     }
 }

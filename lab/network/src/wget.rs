@@ -118,7 +118,12 @@ fn send_request(options: &Options, host: &str, address: SocketAddr) -> io::Resul
         "GET {path} HTTP/1.0\r\nHost: {host_header}\r\nUser-Agent: Wget\r\nConnection: close\r\n\r\n"
     )?;
     let mut response = Vec::new();
-    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
+    if stream.take(MAX_RESPONSE_BYTES + 1).read_to_end(&mut response)? as u64 > MAX_RESPONSE_BYTES {
+        return Err(io::Error::other(format!(
+            "the response exceeds the lab's limit of {} MiB",
+            MAX_RESPONSE_BYTES >> 20
+        )));
+    }
     Ok(response)
 }
 

@@ -73,7 +73,8 @@ pub enum TracingError {
 /// # Errors
 /// Fails if the file cannot be read or is invalid, or if the exporter cannot be set up.
 pub fn start_from_file(file: &Path) -> Result<(Reconciles, ExportHandle), TracingError> {
-    let text = std::fs::read_to_string(file)
+    let text = std::fs::File::open(file)
+        .and_then(|opened| service_client::settings_file::read_limited(opened, 1))
         .map_err(|source| TracingError::File { file: file.to_owned(), source })?;
     let config = TracingConfig::parse(&text, || Environment::of_process().endpoint())
         .map_err(|source| TracingError::Config { file: file.to_owned(), source })?;

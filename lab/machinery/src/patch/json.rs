@@ -67,7 +67,10 @@ pub(super) fn apply(
     }
     let errors = if validates_fields { strict_errors(&operations, body) } else { Vec::new() };
     let mut patched = live.clone();
-    operations::apply(&mut patched, &operations).map_err(|_| not_applicable())?;
+    operations::apply(&mut patched, &operations).map_err(|error| match error {
+        operations::OperationError::NotApplicable => not_applicable(),
+        limit => failure(422, "Invalid", limit.to_string()),
+    })?;
     Ok((patched, errors))
 }
 

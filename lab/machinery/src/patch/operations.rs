@@ -12,6 +12,8 @@ use json_patch::jsonptr::PointerBuf;
 use json_patch::{AddOperation, PatchOperation, RemoveOperation, ReplaceOperation};
 use serde_json::Value;
 
+use self::OperationError::NotApplicable;
+
 /// The `copy` operations of a patch may add at most this many JSON bytes in total. Upstream also uses the request body limit for this.
 const MAX_COPIED: usize = 3 << 20;
 /// The maximum depth of the document, so that recursing into it cannot overflow the stack.
@@ -20,13 +22,20 @@ const MAX_DEPTH: usize = 256;
 /// shift a list of a million items.
 const MAX_WORK: usize = 1 << 24;
 
-/// An operation cannot be applied. Like upstream's error, this error does not tell the user why.
+/// Why a patch fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a JSON patch operation cannot be applied")]
-pub(super) struct NotApplicable;
+pub(super) enum OperationError {
+    /// Like upstream's error, this error does not tell the user why.
+    #[error("a JSON patch operation cannot be applied")]
+    NotApplicable,
+    #[error("the JSON patch exceeds the lab's limit of {MAX_DEPTH} levels of nesting")]
+    TooDeep,
+    #[error("the JSON patch exceeds the lab's limit of {MAX_WORK} moved or visited values")]
+    TooMuchWork,
+}
 
 /// Applies all operations in order. After an error, `document` is partly patched and must be discarded.
-pub(super) fn apply(document: &mut Value, operations: &[Value]) -> Result<(), NotApplicable> {
+pub(super) fn apply(document: &mut Value, operations: &[Value]) -> Result<(), OperationError> {
     let mut patcher = Patcher { document, copied: 0, work: 0 };
     operations.iter().try_for_each(|operation| patcher.apply(operation))
 }
@@ -41,7 +50,7 @@ struct Patcher<'a> {
 }
 
 impl Patcher<'_> {
-    fn apply(&mut self, operation: &Value) -> Result<(), NotApplicable> {
+    fn apply(&mut self, operation: &Value) -> Result<(), OperationError> {
         let text = |member: &str| operation.get(member).and_then(Value::as_str).ok_or(NotApplicable);
         let value = operation.get("value");
         let value_or_null = || value.cloned().unwrap_or_default();
@@ -68,21 +77,21 @@ impl Patcher<'_> {
         }
     }
 
-    fn add(&mut self, path: &str, value: Value) -> Result<(), NotApplicable> {
+    fn add(&mut self, path: &str, value: Value) -> Result<(), OperationError> {
         let path = strict_pointer(self.document, path, 1)?;
         self.check_depth(&path, &value)?;
         self.count_shift_work(&path)?;
         self.apply_operation(PatchOperation::Add(AddOperation { path: parse_pointer(path)?, value }))
     }
 
-    fn remove(&mut self, path: &str) -> Result<(), NotApplicable> {
+    fn remove(&mut self, path: &str) -> Result<(), OperationError> {
         let path = strict_pointer(self.document, path, 0)?;
         self.count_shift_work(&path)?;
         self.apply_operation(PatchOperation::Remove(RemoveOperation { path: parse_pointer(path)? }))
     }
 
     /// Replaces a value. The whole document can only be replaced with a map or a list.
-    fn replace(&mut self, path: &str, value: Value) -> Result<(), NotApplicable> {
+    fn replace(&mut self, path: &str, value: Value) -> Result<(), OperationError> {
         if path.is_empty() {
             if !(value.is_object() || value.is_array()) {
                 return Err(NotApplicable);
@@ -101,35 +110,35 @@ impl Patcher<'_> {
         })
     }
 
-    fn test(&self, path: &str, value: &Value) -> Result<(), NotApplicable> {
+    fn test(&self, path: &str, value: &Value) -> Result<(), OperationError> {
         let path = if path.is_empty() { String::new() } else { strict_pointer(self.document, path, 0)? };
         // The crate would take 1 and 1.0 for equal, unlike the API server.
         let actual = value_at(self.document, &path)?.unwrap_or(&Value::Null);
         if actual == value { Ok(()) } else { Err(NotApplicable) }
     }
 
-    fn apply_operation(&mut self, operation: PatchOperation) -> Result<(), NotApplicable> {
+    fn apply_operation(&mut self, operation: PatchOperation) -> Result<(), OperationError> {
         json_patch::patch(self.document, &[operation]).map_err(|_| NotApplicable)
     }
 
     /// Checks that putting `value` at `path` does not make the document too deep.
-    fn check_depth(&mut self, path: &str, value: &Value) -> Result<(), NotApplicable> {
+    fn check_depth(&mut self, path: &str, value: &Value) -> Result<(), OperationError> {
         let path_depth = path.matches('/').count();
         let (values, depth) = size_and_depth(value);
         self.add_work(values)?;
-        if path_depth + depth > MAX_DEPTH { Err(NotApplicable) } else { Ok(()) }
+        if path_depth + depth > MAX_DEPTH { Err(OperationError::TooDeep) } else { Ok(()) }
     }
 
     /// Counts the cost of inserting or removing a list item, which shifts the items after it.
-    fn count_shift_work(&mut self, path: &str) -> Result<(), NotApplicable> {
+    fn count_shift_work(&mut self, path: &str) -> Result<(), OperationError> {
         let (parent, _) = path.rsplit_once('/').unwrap_or_default();
         let list = self.document.pointer(parent).and_then(Value::as_array);
         self.add_work(list.map_or(1, Vec::len))
     }
 
-    fn add_work(&mut self, values: usize) -> Result<(), NotApplicable> {
+    fn add_work(&mut self, values: usize) -> Result<(), OperationError> {
         self.work = self.work.saturating_add(values);
-        if self.work > MAX_WORK { Err(NotApplicable) } else { Ok(()) }
+        if self.work > MAX_WORK { Err(OperationError::TooMuchWork) } else { Ok(()) }
     }
 }
 
@@ -168,12 +177,12 @@ fn json_length(value: &Value, limit: usize) -> Option<usize> {
     Some(counter.length)
 }
 
-fn parse_pointer(path: String) -> Result<PointerBuf, NotApplicable> {
+fn parse_pointer(path: String) -> Result<PointerBuf, OperationError> {
     PointerBuf::parse(path).map_err(|_| NotApplicable)
 }
 
 /// Returns the value at a pointer, or `None` if the parent is a map without that key.
-fn value_at<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, NotApplicable> {
+fn value_at<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, OperationError> {
     let (parent, _) = pointer.rsplit_once('/').unwrap_or_default();
     match (document.pointer(pointer), document.pointer(parent)) {
         (Some(value), _) => Ok(Some(value)),
@@ -184,7 +193,7 @@ fn value_at<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>,
 
 /// Converts a path to a strict JSON pointer. If the last segment is a list index, a negative index is resolved as if the list had `extra`
 /// more items. `add` passes 1, so that the index -1 appends.
-fn strict_pointer(document: &Value, path: &str, extra: usize) -> Result<String, NotApplicable> {
+fn strict_pointer(document: &Value, path: &str, extra: usize) -> Result<String, OperationError> {
     let (_, path) = path.split_once('/').ok_or(NotApplicable)?;
     let mut out = String::with_capacity(path.len() + 1);
     let mut parts = path.split('/').peekable();
@@ -205,7 +214,7 @@ fn strict_pointer(document: &Value, path: &str, extra: usize) -> Result<String, 
 }
 
 /// Resolves a possibly negative index in a list of `length` items.
-fn resolve_index(number: i64, length: usize) -> Result<usize, NotApplicable> {
+fn resolve_index(number: i64, length: usize) -> Result<usize, OperationError> {
     let length = i64::try_from(length).map_err(|_| NotApplicable)?;
     usize::try_from(if number < 0 { number + length } else { number }).map_err(|_| NotApplicable)
 }
@@ -283,7 +292,7 @@ mod tests {
     }
 
     /// Applies the operations. Returns the result and the cost, which is the sum of `Patcher::work` and `Patcher::copied`.
-    fn cost_of(operations: &[Value], document: &mut Value) -> (Result<(), NotApplicable>, usize) {
+    fn cost_of(operations: &[Value], document: &mut Value) -> (Result<(), OperationError>, usize) {
         let mut patcher = Patcher { document, copied: 0, work: 0 };
         let result = operations.iter().try_for_each(|operation| patcher.apply(operation));
         (result, patcher.work + patcher.copied)
@@ -312,7 +321,7 @@ mod tests {
     fn repeated_shifts_of_a_long_list_stop_at_the_limit(#[case] operation: Value) {
         let mut document = json!({"l": vec![0; 100_000]});
         let (result, cost) = cost_of(&vec![operation; 10_000], &mut document);
-        assert_eq!(result, Err(NotApplicable));
+        assert_eq!(result, Err(OperationError::TooMuchWork));
         assert!(cost <= MAX_WORK + 200_000, "{cost}");
     }
 

@@ -89,7 +89,7 @@ impl Printer {
         let text = match (entry, &mut self.formatter) {
             (Ok(line), Some(formatter)) => formatter.render(line).into_bytes(),
             (Ok(line), None) => render(line, self.form).into_bytes(),
-            (Err(record), _) => unreadable(record, self.form),
+            (Err(record), _) => unreadable(&record.bytes, self.form),
         };
         self.out.write_all(self.prefix.as_bytes())?;
         self.out.write_all(&text)

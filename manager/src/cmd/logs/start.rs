@@ -39,7 +39,7 @@ impl Start {
             }
             // The program prints some fatal errors without a time.
             Err(record) => {
-                if let Some(error) = record.strip_prefix(b"error: ") {
+                if let Some(error) = record.bytes.strip_prefix(b"error: ") {
                     self.problem = Some(String::from_utf8_lossy(error).into_owned());
                 }
             }

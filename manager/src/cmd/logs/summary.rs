@@ -30,11 +30,16 @@ pub(super) struct Summary<'a> {
     files: BTreeMap<&'a Path, bool>,
     last_match: Option<Timestamp>,
     out_of_order: bool,
+    has_long_line: bool,
     controllers: BTreeSet<String>,
 }
 
 impl<'a> Summary<'a> {
     pub(super) fn count(&mut self, file: &'a Path, entry: &Entry, is_match: bool) {
+        if entry.as_ref().is_err_and(|record| record.is_continuation) {
+            self.has_long_line = true;
+            return;
+        }
         self.read += 1;
         *self.files.entry(file).or_default() |= entry.is_ok();
         match entry {
@@ -50,7 +55,7 @@ impl<'a> Summary<'a> {
             }
             Err(record) => {
                 self.unrecognized += 1;
-                let text = String::from_utf8_lossy(record);
+                let text = String::from_utf8_lossy(&record.bytes);
                 self.omitted_by_journal +=
                     u64::from(JOURNAL_PLACEHOLDERS.iter().any(|mark| text.contains(mark)));
             }
@@ -77,6 +82,9 @@ impl<'a> Summary<'a> {
         if self.omitted_by_journal > 0 {
             let count = self.omitted_by_journal;
             notes.push(format!("warning: journalctl omitted {count} of the messages; run it with --all"));
+        }
+        if self.has_long_line {
+            notes.push("note: a line exceeds the limit of 1 MiB, and was read in pieces".to_owned());
         }
         if self.unrecognized == self.read {
             return notes;
