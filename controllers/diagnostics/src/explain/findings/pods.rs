@@ -42,7 +42,7 @@ fn check_missing_nodes(case: &Case<'_, '_>) -> Option<Finding> {
     let outlook = if still_listed.is_empty() {
         ""
     } else {
-        " Their endpoints stay until the Service or one of its pods changes."
+        " Their endpoints stay until the Service or one of its pods changes, or for up to a day."
     };
     (!names.is_empty()).then(|| {
         Code::NodeUnknown.warning(format!("Pods are bound to nodes that do not exist: {names}.{outlook}"))
