@@ -135,6 +135,12 @@ impl Metrics {
             "sync_proxy_rules_no_local_endpoints_total",
             "Service ports with a Local traffic policy and no local endpoints",
         );
+        // A metric without a series is not exported, so these begin with one.
+        if let Some(first) = families.first() {
+            drop(conntrack_deleted.get_or_create(first));
+            drop(last_sync.get_or_create(first));
+            drop(last_queued.get_or_create(first));
+        }
         for [family] in &families {
             for policy in ["internal", "external"] {
                 drop(unserved.get_or_create(&[*family, ("traffic_policy", policy)]));
