@@ -198,11 +198,17 @@ show_pods() {
     done
 }
 
+pod_ranges() {
+    kube -n kube-system get configmap kubeadm-config -o 'jsonpath={.data.ClusterConfiguration}' | sed -n 's/^ *podSubnet: *//p' | grep . ||
+        unsuitable "has no podSubnet in the ConfigMap kubeadm-config"
+}
+
 # deploy FOLDER WORKLOAD...
 deploy() {
     local workload existing=
     ! installed "$2" || existing=yes
-    kube kustomize "$1" | sed "s/REPLACE-WITH-API-SERVER-ADDRESS.invalid/$name-control-plane/" | kube apply -f -
+    kube kustomize "$1" |
+        sed "s/REPLACE-WITH-API-SERVER-ADDRESS.invalid/$name-control-plane/; s|REPLACE-WITH-POD-CIDRS|$pods|" | kube apply -f -
     for workload in "${@:2}"; do
         # The tag stays the same, so only a restart picks up a rebuilt image.
         [ -z "$existing" ] || kube -n kube-system rollout restart "$workload"
@@ -255,6 +261,8 @@ else
     cluster_config | kind create cluster --config - ${node_image:+--image "$node_image"}
     check_cluster
 fi
+pods=
+if wants proxy; then pods=$(pod_ranges); fi
 load_image
 # Later components need the earlier ones, whatever the order of the arguments.
 for component in $all shadow; do

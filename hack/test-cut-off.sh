@@ -26,7 +26,7 @@ follow() {
         in_block && /^```/ { exit }
         in_block { print }
         in_section && /^```sh/ { in_block = 1 }' docs/on-a-cluster.md docs/other-installations.md)
-    cluster exec env -C "$work" bash -ec "${commands:?the guide has no commands under $1}" >/dev/null
+    cluster exec env -C "$work" pods=10.244.0.0/16 bash -ec "${commands:?the guide has no commands under $1}" >/dev/null
 }
 
 install_components() {

@@ -36,9 +36,10 @@ installCRDs: true
 # Must match kube-apiserver's --service-node-port-range.
 serviceNodePortRange: 30000-32767
 
-# The EndpointSlice, Endpoints and mirroring controllers. Set enabled to false if kube-controller-manager's cannot be disabled.
+# The EndpointSlice, Endpoints and mirroring controllers.
 controllers:
-  enabled: true
+  # Required unless staticPod is true. Set it to true only if you disable these controllers in kube-controller-manager.
+  # enabled:
   # Set this if you run the controllers as static pods, as recommended on kubeadm. The chart then monitors those, and installs no Deployment.
   staticPod: false
   # Keep a Service's endpoints while the kubelets of all its pods are cut off. Read about the harms in docs/endpoints.md first.
@@ -77,12 +78,15 @@ proxy:
   apiServer:
     host: ""
     port: 6443
-  # Needed without a ConfigMap: the pod CIDRs, one for each IP family.
+  # Required without a ConfigMap: the pod CIDRs, one for each IP family.
   clusterCIDRs: []
   # iptables and ipvs serve node ports on all addresses; nftables, the default without a ConfigMap, on the Node's primary ones.
+  # Without a ConfigMap, a takeover from kube-proxy's mode iptables needs this value.
   mode: ""
   # shared or kube-proxy; see docs/proxy-rules.md. manifests/proxy uses kube-proxy.
   ruleLayout: shared
+  # The names of failed checks whose findings you accept, so that the move can go on; see docs/proxy-migration.md.
+  ignoreTakeoverChecks: []
   # Set kube-proxy's sysctls, such as the conntrack timeouts, in a privileged init container.
   initSysctls: true
   # Try the new image and settings in a Job before an upgrade; see docs/upgrade.md.

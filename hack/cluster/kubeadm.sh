@@ -26,7 +26,7 @@ controllerManager:
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
 mode: "iptables"
-clusterCIDR: 10.244.0.0/20 # unlike the manifests' example, so that tests can tell them apart
+clusterCIDR: 10.244.0.0/20 # unlike the range that tests pass as a flag, so that tests can tell them apart
 conntrack: {maxPerCore: 0} # the size of that table is host-wide
 END
 }

@@ -51,11 +51,12 @@ spec:
           # The proxy's own port. kube-proxy may be the one that answers on 10256, whose address is also configurable.
           ports:
             - {name: metrics, containerPort: 10266, protocol: TCP}
-          # Passes once the rules are programmed, or once the proxy only waits for another proxy to stop.
+          # Passes once the rules are programmed, or once the proxy only waits for another proxy to stop. It never restarts the
+          # container, because a proxy that fails a takeover check must still take over if kube-proxy stops.
           startupProbe:
             httpGet: {host: 127.0.0.1, path: /startupz, port: metrics}
             periodSeconds: 2
-            failureThreshold: 300
+            failureThreshold: 2147483647
           # Holds a rolling update until this proxy serves the node.
           readinessProbe:
             httpGet: {host: 127.0.0.1, path: /readyz, port: metrics}

@@ -25,4 +25,4 @@ patches:
       #   kubectl -n kube-system get configmap kubeadm-config -o yaml | grep podSubnet
       - op: add
         path: /spec/template/spec/containers/0/args/2
-        value: --cluster-cidr=10.244.0.0/16
+        value: --cluster-cidr=REPLACE-WITH-POD-CIDRS

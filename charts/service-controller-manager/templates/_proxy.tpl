@@ -3,19 +3,18 @@ Where the proxy's settings come from, as YAML:
   configMap  the ConfigMap to mount, if any
   copy       the data for that ConfigMap, if the chart must create it
   cidrs      the value of --cluster-cidr, if any
-  assumed    whether that is the default of chart 0.1.0, which existing values may rely on
 */}}
 {{- define "scm.proxy.source" -}}
 {{- $values := .Values.proxy -}}
 {{- $namespace := include "scm.namespace" . -}}
 {{- $flags := join " " $values.extraArgs -}}
+{{- $installed := lookup "apps/v1" "DaemonSet" $namespace "service-node-proxy" -}}
 {{- $source := dict "configMap" (dig "configMap" "auto" $values) "cidrs" (join "," $values.clusterCIDRs) -}}
 
 {{- if eq $source.configMap "auto" -}}
   {{- $_ := set $source "configMap" "" -}}
   {{- $found := lookup "v1" "ConfigMap" "kube-system" "kube-proxy" | default (lookup "v1" "ConfigMap" $namespace "service-node-proxy") -}}
   {{- $config := dig "data" "config.conf" "" $found -}}
-  {{- $installed := lookup "apps/v1" "DaemonSet" $namespace "service-node-proxy" -}}
   {{- $mounted := dig "spec" "template" "spec" "volumes" list $installed | toJson | contains "\"name\":\"kube-proxy\"" -}}
   {{- /* An upgrade must not open node ports on more addresses by itself. */ -}}
   {{- if and $config (or $mounted (not $installed) (not $values.apiServer.host)) -}}
@@ -28,17 +27,21 @@ Where the proxy's settings come from, as YAML:
   {{- end -}}
 {{- end -}}
 
-{{- if not $source.configMap -}}
-  {{- if not $values.apiServer.host -}}
-    {{- fail "proxy.apiServer.host is required, because kube-proxy's ConfigMap was not found. Set it to the address in `kubectl -n default get endpointslice kubernetes`, and proxy.clusterCIDRs to the pod ranges. With `helm template`, which cannot read the cluster, set proxy.configMap=kube-proxy instead." -}}
+{{- if not (or $source.configMap $values.apiServer.host) -}}
+  {{- fail "proxy.apiServer.host is required, because kube-proxy's ConfigMap was not found. Set it to the address in `kubectl -n default get endpointslice kubernetes`, and proxy.clusterCIDRs to the pod ranges. With `helm template`, which cannot read the cluster, set proxy.configMap=kube-proxy instead." -}}
+{{- end -}}
+{{- if not (or $source.cidrs (regexMatch "--cluster-cidr|--detect-local-mode" $flags)) -}}
+  {{- if not $source.configMap -}}
+    {{- fail "proxy.clusterCIDRs is required, because the proxy does not use kube-proxy's ConfigMap. Set it to the cluster's pod ranges, one for each IP family. Before 0.11.0, the chart assumed 10.244.0.0/16." -}}
   {{- end -}}
-  {{- if not (or $source.cidrs (regexMatch "--cluster-cidr|--detect-local-mode" $flags)) -}}
-    {{- $_ := set (set $source "cidrs" "10.244.0.0/16") "assumed" true -}}
-    {{- if .Release.IsInstall -}}
-      {{- range (lookup "v1" "Node" "" "").items -}}
-        {{- if and .spec.podCIDR (not (hasPrefix "10.244." .spec.podCIDR)) -}}
-          {{- fail (printf "proxy.clusterCIDRs is required: set it to the cluster's pod ranges, which include %s of Node %s" .spec.podCIDR .metadata.name) -}}
-        {{- end -}}
+  {{- /* The ConfigMap's ranges apply. They must not replace other ranges that the installed proxy has as a flag. */ -}}
+  {{- range dig "spec" "template" "spec" "containers" (list dict) $installed | first | dig "args" list -}}
+    {{- if regexMatch "^--cluster-cidr=." . -}}
+      {{- $running := trimPrefix "--cluster-cidr=" . -}}
+      {{- $data := $source.copy | default (lookup "v1" "ConfigMap" $namespace $source.configMap).data | default dict -}}
+      {{- $next := get $data "config.conf" | fromYaml | dig "clusterCIDR" "" | default "" | nospace -}}
+      {{- if ne $running $next -}}
+        {{- fail (printf "This upgrade would change the proxy's pod ranges from %q to %q, the clusterCIDR of kube-proxy's ConfigMap. Set proxy.clusterCIDRs to the right ranges, or correct the ConfigMap." $running $next) -}}
       {{- end -}}
     {{- end -}}
   {{- end -}}

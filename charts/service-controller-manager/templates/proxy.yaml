@@ -6,6 +6,7 @@
 {{- $args = append $args (print "--rule-layout=" $values.ruleLayout) }}
 {{- with $source.cidrs }}{{ $args = append $args (print "--cluster-cidr=" .) }}{{ end }}
 {{- with $values.mode }}{{ $args = append $args (print "--proxy-mode=" .) }}{{ end }}
+{{- with $values.ignoreTakeoverChecks }}{{ $args = append $args (print "--ignore-takeover-checks=" (join "," .)) }}{{ end }}
 {{- if $source.configMap }}
   {{- $args = append $args "--config=/var/lib/kube-proxy/config.conf" }}
   {{- with $values.apiServer.host }}
@@ -13,9 +14,6 @@
   {{- end }}
 {{- end }}
 {{- include "scm.component" (dict "root" . "component" "proxy" "folder" "proxy/" "values" $values "args" $args "source" $source "edit" "scm.proxy.edit") }}
-{{- if $source.assumed }}
-# WARNING: proxy.clusterCIDRs is not set, so the pod range is assumed to be {{ $source.cidrs }}.
-{{- end }}
 {{- with $source.copy }}
   {{- $metadata := dict "name" $source.configMap "namespace" (include "scm.namespace" $) }}
   {{- include "scm.print" (dict "root" $ "component" "proxy" "object" (dict "apiVersion" "v1" "kind" "ConfigMap" "metadata" $metadata "data" .)) }}

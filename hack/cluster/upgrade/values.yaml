@@ -1,4 +1,5 @@
 # Enables every component of the chart on the test cluster.
+controllers: {enabled: true}
 proxy:
   enabled: true
   apiServer: {host: 198.51.100.11}

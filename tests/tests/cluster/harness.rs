@@ -78,6 +78,8 @@ impl Cluster {
     fn shell(&self, script: &str) -> Command {
         // Kill background jobs on exit, because they would keep the script's output pipes open.
         let script = format!("PATH=$PWD:$PATH; trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{script}");
+        // The guides let the reader set this variable.
+        let script = format!("pods=10.244.0.0/16; {script}");
         let limit = TIMEOUT.as_secs().to_string();
         self.command(&["run", "timeout", &limit, "bash", "-euo", "pipefail", "-c", &script])
     }

@@ -55,7 +55,7 @@ fn the_kind_guide_works_on_a_helm_installation() {
     let cluster = Cluster::start();
     let install = commands("other-installations.md", "Start a new cluster");
     // On kind, the controllers are a Deployment.
-    cluster.sh(&format!("{} --set controllers.staticPod=false", install.trim_end()));
+    cluster.sh(&format!("{} --set controllers.staticPod=false,controllers.enabled=true", install.trim_end()));
     cluster.sh(ADD_COMPONENTS);
     cluster.assert_conntrack_timeouts("n2");
     cluster.create_pool_and_wait();
@@ -118,7 +118,9 @@ fn runs_outside_the_cluster(cluster: &Cluster) {
 
 /// The proxy's manifest has a placeholder for the API server's address. If the placeholder remains, the proxy must log how to replace it.
 fn rejects_the_placeholder(cluster: &Cluster) {
-    cluster.sh("kubectl apply -k manifests/proxy");
+    cluster.sh(
+        r#"kubectl kustomize manifests/proxy | sed "s|REPLACE-WITH-POD-CIDRS|$pods|" | kubectl apply -f -"#,
+    );
     let log = cluster.until("kubectl -n kube-system logs daemonset/service-node-proxy", "error");
     for expected in ["KUBERNETES_SERVICE_HOST", "placeholder", "kustomization.yaml"] {
         assert!(log.contains(expected), "{log}");

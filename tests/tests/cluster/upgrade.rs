@@ -36,8 +36,10 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
     let cluster = Cluster::start();
     cluster.sh(REQUIRE_LABEL);
     let install = commands("other-installations.md", "Start a new cluster");
-    cluster
-        .sh(&format!("{} --set controllers.staticPod=false,commonLabels.team=network", install.trim_end()));
+    cluster.sh(&format!(
+        "{} --set controllers.staticPod=false,controllers.enabled=true,commonLabels.team=network",
+        install.trim_end()
+    ));
     // Pin the workload to `n1`, because the test later breaks `n2`.
     cluster.sh(r"sed -i -E 's|^( *)automountServiceAccountToken.*|&\n\1nodeSelector: {kubernetes.io/hostname: n1}|' hack/cluster/{web,traffic}.yaml");
     cluster.deploy_web();
@@ -144,7 +146,8 @@ fn removes_the_flag_with_kubectl(cluster: &Cluster) {
 
 fn hands_over_to_a_new_kube_proxy(cluster: &Cluster) {
     cluster.sh("kubectl delete validatingadmissionpolicybinding team");
-    let (succeeded, output) = cluster.try_sh(&format!("{UPGRADE} --namespace kube-system --reset-values"));
+    let (succeeded, output) = cluster
+        .try_sh(&format!("{UPGRADE} --namespace kube-system --reset-values --set controllers.enabled=true"));
     assert!(!succeeded && output.contains("start kube-proxy first"), "{output}");
 
     // This runs kubeadm's kube-proxy phase, which the guide requires before the next step.

@@ -13,8 +13,14 @@ pub(crate) const DISABLE_ALL: &str =
 const ENABLE_ALL: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
     --set controllers.networkPolicy=true,webhook.strict=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
 const LAST_RELEASE: &str = "tests/fixtures/chart-0.1.0";
+const WITHOUT_CONFIG_MAP: &str = "proxy.apiServer.host=api,proxy.clusterCIDRs={10.9.0.0/16}";
 
+/// Renders the chart with the controllers, unless a `--set` in `flags` disables them.
 pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
+    template_exactly(&format!("--set controllers.enabled=true {flags}"))
+}
+
+fn template_exactly(flags: &str) -> Result<Vec<Value>, String> {
     sh(&format!("helm template test {CHART} {flags}")).map(|yaml| objects(&yaml))
 }
 
@@ -77,7 +83,8 @@ fn has_flags(container: &Value, flags: &str) -> bool {
 )]
 #[case(
     "proxy",
-    "--set proxy.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid"
+    "--set proxy.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid \
+     --set proxy.extraArgs[0]=--cluster-cidr=REPLACE-WITH-POD-CIDRS"
 )]
 #[ignore = "needs helm and kubectl"]
 fn each_component_renders_the_same_objects_as_its_kustomize_folder(
@@ -92,11 +99,20 @@ fn each_component_renders_the_same_objects_as_its_kustomize_folder(
     }
 }
 
+#[rstest]
+#[ignore = "needs helm"]
+fn the_controllers_are_neither_installed_nor_removed_unasked(
+    #[values("", "--is-upgrade", "--set controllers.staticPod=false")] flags: &str,
+) {
+    let error = template_exactly(flags).unwrap_err();
+    assert!(error.contains("controllers.enabled is required"), "{error}");
+}
+
 #[test]
 #[ignore = "needs helm"]
 fn a_values_file_installs_only_the_load_balancer() {
     assert_eq!(
-        template(&format!("-f {CHART}/load-balancer-only.yaml")).unwrap(),
+        template_exactly(&format!("-f {CHART}/load-balancer-only.yaml")).unwrap(),
         template(&format!("{DISABLE_ALL} --set loadBalancer.enabled=true")).unwrap()
     );
 }
@@ -137,7 +153,7 @@ fn monitoring_renders_the_same_objects_as_its_kustomize_folder() {
 #[ignore = "needs helm"]
 fn static_pods_are_monitored_in_place_of_the_deployment() {
     let flags = "--namespace other --set controllers.staticPod=true,monitoring.enabled=true";
-    let chart = normalized(template(flags).unwrap());
+    let chart = normalized(template_exactly(flags).unwrap());
     for kind in ["Deployment", "Service", "ServiceMonitor"] {
         assert!(!chart.contains_key(&format!("{kind}/service-controller-manager")), "{kind}");
     }
@@ -191,9 +207,13 @@ fn the_config_map_value_renders_the_pod_of_the_proxy_kubeadm_folder() {
 
 #[rstest]
 #[case("proxy.configMap=kube-proxy", "--config=/var/lib/kube-proxy/config.conf")]
-#[case("proxy.apiServer.host=api,proxy.mode=iptables", "--proxy-mode=iptables")]
-#[case("proxy.apiServer.host=api,proxy.extraArgs[0]=--conntrack-min=5", "--conntrack-min=5")]
-#[case::reused_values("proxy.apiServer.host=api,proxy.initSysctls=null,proxy.configMap=null", "proxy")]
+#[case(
+    "proxy.extraArgs[0]=--detect-local-mode=NodeCIDR,proxy.apiServer.host=api",
+    "--detect-local-mode=NodeCIDR"
+)]
+#[case(&format!("{WITHOUT_CONFIG_MAP},proxy.mode=iptables"), "--proxy-mode=iptables")]
+#[case(&format!("{WITHOUT_CONFIG_MAP},proxy.extraArgs[0]=--conntrack-min=5"), "--conntrack-min=5")]
+#[case::reused_values(&format!("{WITHOUT_CONFIG_MAP},proxy.initSysctls=null,proxy.configMap=null"), "proxy")]
 #[ignore = "needs helm"]
 fn the_init_container_has_the_proxys_settings(#[case] values: &str, #[case] flag: &str) {
     let chart = normalized(template(&format!("--set 'proxy.enabled=true,{values}'")).unwrap());
@@ -206,12 +226,10 @@ fn the_init_container_has_the_proxys_settings(#[case] values: &str, #[case] flag
 #[ignore = "needs helm"]
 fn the_values_of_the_last_release_keep_their_meaning() {
     let defaults = format!("-f {LAST_RELEASE}/defaults.yaml");
-    let with_proxy = "--set proxy.enabled=true,proxy.apiServer.host=api";
-    assert_eq!(template(&format!("{defaults} {with_proxy}")), template(with_proxy));
-    assert!(
-        sh(&format!("helm template test {CHART} {with_proxy}"))
-            .unwrap()
-            .contains("# WARNING: proxy.clusterCIDRs")
+    let with_proxy = format!("--set proxy.enabled=true,{WITHOUT_CONFIG_MAP}");
+    assert_eq!(
+        template_exactly(&format!("{defaults} {with_proxy}")).unwrap(),
+        template(&with_proxy).unwrap()
     );
 
     let chart = normalized(template(&format!("{defaults} -f {LAST_RELEASE}/values.yaml")).unwrap());
@@ -347,6 +365,8 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/1/name", json!("more"))]
 #[case("proxy.extraEnv[0].name=MORE", PROXY, "~/initContainers/0/env/1/name", json!("MORE"))]
 #[case("proxy.extraArgs[0]=--v=2", PREFLIGHT_JOB, "~/containers/0/args/3", json!("--preflight"))]
+#[case("proxy.ignoreTakeoverChecks={a,b}", PROXY, "~/containers/0/args/3", json!("--ignore-takeover-checks=a,b"))]
+#[case("proxy.ignoreTakeoverChecks={a,b}", PREFLIGHT_JOB, "~/containers/0/args/3", json!("--ignore-takeover-checks=a,b"))]
 #[case("proxy.preflight=true", PREFLIGHT_JOB, "/metadata/annotations/helm.sh~1hook", json!("pre-upgrade"))]
 #[case("proxy.podLabels.team=network", PREFLIGHT_JOB, "/spec/template/metadata/labels/team", json!("network"))]
 #[case("proxy.podAnnotations.team=network", PREFLIGHT_JOB, "/spec/template/metadata/annotations/team", json!("network"))]
@@ -408,7 +428,10 @@ fn a_value_sets_the_expected_field(
 
 #[rstest]
 #[case("proxy.enabled=true", "proxy.apiServer.host is required")]
+#[case("proxy.enabled=true,proxy.apiServer.host=api", "proxy.clusterCIDRs is required")]
+#[case("proxy.ignoreTakeoverChecks={a b}", "ignoreTakeoverChecks")]
 #[case("proxy.apiServer.host=https://example.com:6443", "host")]
+#[case("controllers.enabled=null", "enabled")]
 #[case("webhook.enable=true", "enable")]
 #[case("proxy.enabled=true,proxy.configMap=kube-proxy,proxy.probePort=10256", "proxy.probePort must be free")]
 #[case("proxy.clusterCIDRs[0]=10.244.0.0", "clusterCIDRs")]
@@ -454,8 +477,12 @@ fn a_parent_chart_can_switch_the_chart_on_and_off() {
     let parent = parent.path().display();
     sh(&format!("cp -RL charts '{parent}'")).unwrap();
 
-    let render =
-        |enabled| sh(&format!("helm template test '{parent}' --set {name}.enabled={enabled}")).unwrap();
+    let render = |enabled| {
+        sh(&format!(
+            "helm template test '{parent}' --set {name}.controllers.enabled=true,{name}.enabled={enabled}"
+        ))
+        .unwrap()
+    };
     assert_eq!(objects(&render(true)), template("").unwrap());
     assert_eq!(render(false).trim(), "");
 }
@@ -468,7 +495,7 @@ fn manifests_with_windows_line_endings_render_the_same_objects() {
     let rendered = sh(&format!(
         r"cp -RL {CHART}/. '{copy}'
         find '{copy}' -name '*.yaml' -exec sed -i 's/$/\r/' {{}} +
-        helm template test '{copy}' {ENABLE_ALL}"
+        helm template test '{copy}' --set controllers.enabled=true {ENABLE_ALL}"
     ));
     assert_eq!(objects(&rendered.unwrap().replace('\r', "")), template(ENABLE_ALL).unwrap());
 }

@@ -12,14 +12,16 @@ use crate::{chart::CHART, files::sh};
 ///
 /// - `upgrade NAMESPACE FLAG...` installs or upgrades the chart with the proxy enabled.
 /// - `pod NAMESPACE` prints the proxy's pod spec as JSON.
-/// - `kube_proxy MODE` writes kube-proxy's ConfigMap with that proxy mode.
+/// - `kube_proxy MODE [CIDRS]` writes kube-proxy's ConfigMap with that proxy mode and those pod ranges.
 const HELPERS: &str = r#"
 upgrade() {
-    helm upgrade --install test "$CHART" --skip-crds --create-namespace --set proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
+    helm upgrade --install test "$CHART" --skip-crds --create-namespace \
+        --set controllers.enabled=true,proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
 }
 pod() { kubectl get daemonset service-node-proxy -o jsonpath='{.spec.template.spec}' --namespace "$1"; }
 kube_proxy() {
-    kubectl -n kube-system create configmap kube-proxy --from-literal="config.conf=mode: $1" --dry-run=client -o yaml | kubectl apply -f -
+    kubectl -n kube-system create configmap kube-proxy --from-literal="config.conf={mode: $1, clusterCIDR: '${2-}'}" --dry-run=client -o yaml |
+        kubectl apply -f -
 }
 "#;
 
@@ -80,7 +82,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
     let upgrade = |values: &str| {
         format!(
             "helm upgrade --install test $CHART --skip-crds --no-hooks --namespace kube-system \
-             --set proxy.initSysctls=false,proxy.apiServer.host=api{values}"
+             --set controllers.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16{values}"
         )
     };
     let dry_run = |values: &str| format!("{} --dry-run=server", upgrade(values));
@@ -130,7 +132,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
 async fn a_node_selector_that_would_stop_every_working_pod_is_rejected() {
-    const UPGRADE: &str = "upgrade kube-system --set proxy.apiServer.host=api,loadBalancer.enabled=true";
+    const UPGRADE: &str = "upgrade kube-system --set proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16,loadBalancer.enabled=true";
     const CREATE_NODE: &str = "printf '%s\\n' 'apiVersion: v1' 'kind: Node' \
         'metadata: {name: node-1, labels: {kubernetes.io/os: linux, role: worker}}' | kubectl create -f -";
     const READY_STATUS_PATCH: &str = r#"--subresource=status -p '{"status": {"numberReady": 1}}'"#;
@@ -172,7 +174,7 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
     let shell = Shell::new(&server);
     shell.assert_prints(
         "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: node-1}' | kubectl create -f -
-        helm template test $CHART --namespace kube-system --set proxy.enabled=true,proxy.configMap=kube-proxy |
+        helm template test $CHART --namespace kube-system --set controllers.enabled=false,proxy.enabled=true,proxy.configMap=kube-proxy |
             kubectl apply -l app.kubernetes.io/component=proxy-check -f - \\
             -o go-template='{{range .items}}{{.kind}} {{index .metadata.annotations \"helm.sh/hook-weight\"}} \
             {{index .metadata.annotations \"helm.sh/hook\"}};{{end}}'",
@@ -181,7 +183,7 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
     );
     // The first Job still exists and its pod template is immutable, so a changed template must create a new Job.
     shell.assert_prints(
-        "helm template test $CHART --set proxy.enabled=true,proxy.configMap=kube-proxy,proxy.resources.limits.memory=99Mi |
+        "helm template test $CHART --set controllers.enabled=false,proxy.enabled=true,proxy.configMap=kube-proxy,proxy.resources.limits.memory=99Mi |
             kubectl apply -l app.kubernetes.io/component=proxy-check -f - | grep ^job",
         &["created"],
         &[],
@@ -208,29 +210,35 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
 
 fn requires_values_it_cannot_look_up(shell: &Shell) {
     shell.assert_fails("upgrade netplane", "proxy.apiServer.host is required");
-    shell.assert_fails(
-        "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: node-1}' 'spec: {podCIDR: 192.168.1.0/24}' |
-            kubectl create -f -
-        upgrade netplane --set proxy.apiServer.host=api",
-        "proxy.clusterCIDRs is required: set it to the cluster's pod ranges, which include 192.168.1.0/24",
-    );
+    shell.assert_fails("upgrade netplane --set proxy.apiServer.host=api", "proxy.clusterCIDRs is required");
 }
 
 /// Upgrades an installation that looks like one of chart 0.1.0: it is in kube-system, and does not use kube-proxy's ConfigMap.
 fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
     let host = "--set proxy.apiServer.host=api";
-    let install =
-        format!("upgrade old {host},namespaceOverride=kube-system,proxy.clusterCIDRs={{10.244.0.0/16}}");
-    shell.assert_prints(&install, &["only on each Node's primary addresses"], &["WARNING"]);
+    let values = format!("{host},proxy.clusterCIDRs={{10.9.0.0/16}}");
+    let install = format!("upgrade old {values},namespaceOverride=kube-system");
+    shell.assert_prints(&install, &["only on each Node's primary addresses"], &[]);
     shell.assert_prints(
-        &format!("kube_proxy iptables; upgrade old {host}; pod kube-system"),
-        &["in the namespace kube-system", "WARNING: proxy.clusterCIDRs", "--cluster-cidr=10.244.0.0/16"],
+        &format!("kube_proxy iptables; upgrade old {values}; pod kube-system"),
+        &["in the namespace kube-system", "--cluster-cidr=10.9.0.0/16"],
         &["--config"],
     );
+
+    // An upgrade that forgets the pod ranges must not change them.
+    shell.assert_fails(&format!("upgrade old {host}"), "proxy.clusterCIDRs is required");
+    for (ranges, flags) in
+        [("", ""), ("10.8.0.0/16", ""), ("10.8.0.0/16", "--set proxy.configMap=kube-proxy")]
+    {
+        shell.assert_fails(
+            &format!("kube_proxy iptables {ranges}; upgrade old {flags}"),
+            &format!(r#"pod ranges from "10.9.0.0/16" to "{ranges}""#),
+        );
+    }
     shell.assert_prints(
-        "upgrade old --reset-values --no-hooks; pod kube-system; helm uninstall test --namespace old",
+        "kube_proxy iptables 10.9.0.0/16; upgrade old --no-hooks; pod kube-system; helm uninstall test --namespace old",
         &["--config=", r#""configMap":{"defaultMode":420,"name":"kube-proxy"}"#],
-        &["--cluster-cidr", "KUBERNETES_SERVICE_HOST", "WARNING"],
+        &["--cluster-cidr", "KUBERNETES_SERVICE_HOST"],
     );
 }
 

@@ -37,6 +37,7 @@ kubectl() {
     record kubectl "$@" || return 2
     case $* in
         */version) echo "\"minor\": \"${MINOR-34}\"" ;;
+        *kubeadm-config*) printf 'networking:\n  podSubnet: %s\n' "${PODS-10.9.0.0/16,fd00:9::/56}" ;;
         *kube-proxy*) echo "${PROXY-}" ;;
         *"get ${MISSING-nothing} "*) ;;
         *component=kube-controller-manager*) head -1 "$STATES"; rest=$(sed 1d "$STATES"); echo "$rest" >"$STATES" ;;
@@ -270,6 +271,14 @@ fn a_mode_disables_only_what_it_replaces(#[case] mode: &str, #[case] folders: &[
         log.contains(concat!("load docker-image service-controller-manager:", env!("CARGO_PKG_VERSION")))
     );
     assert!(!log.contains("REPLACE-") && !log.contains("rollout restart"), "{log}");
+}
+
+#[test]
+fn the_proxy_gets_the_pod_ranges_of_the_cluster() {
+    let log = kind_up("", "proxy").unwrap();
+    assert!(log.contains("--cluster-cidr=10.9.0.0/16,fd00:9::/56\n"), "{log}");
+    let log = failed_kind_up("PODS=", "proxy");
+    assert!(log.contains("has no podSubnet") && !log.contains(" apply "), "{log}");
 }
 
 #[test]

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use clap::Parser as _;
 use k8s_openapi::api::{apps::v1::DaemonSet, core::v1::Container};
 use serde_json::Value;
-use service_controller_manager::args::{Command, ProxyArgs};
+use service_controller_manager::args::{Cli, Command, ProxyArgs};
 use service_tests::servers::permissions::{Rules, format_permission};
 
 const DAEMON_SET: &str = include_str!("../../../manifests/proxy/daemonset.yaml");
@@ -38,15 +39,18 @@ fn arguments() -> ProxyArgs {
 fn the_arguments_of_the_daemon_set_parse() {
     let args = arguments();
     assert_eq!(args.hostname_override.as_deref(), Some("node-1"));
-    assert!(
-        KUSTOMIZATION.contains("--cluster-cidr="),
-        "the proxy needs --cluster-cidr to recognise pod traffic"
-    );
     assert!(!args.one_off.cleanup && !args.one_off.dry_run);
     let variables = container().env.unwrap();
     let node = variables.iter().find(|entry| entry.name == "NODE_NAME").unwrap();
     let field = node.value_from.as_ref().unwrap().field_ref.as_ref().unwrap();
     assert_eq!(field.field_path, "spec.nodeName");
+}
+
+#[test]
+fn the_proxy_rejects_the_placeholder_for_the_pod_ranges() {
+    let flag = KUSTOMIZATION.split_whitespace().find(|word| word.starts_with("--cluster-cidr=")).unwrap();
+    let error = Cli::try_parse_from(["scm", "proxy", flag]).unwrap_err().to_string();
+    assert!(error.contains("invalid value 'REPLACE-WITH-POD-CIDRS' for '--cluster-cidr"), "{error}");
 }
 
 #[test]

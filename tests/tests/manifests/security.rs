@@ -13,7 +13,7 @@ use crate::{chart_lookups::Shell, files::read};
 
 const INSTALL: &str = "helm upgrade --install test $CHART --namespace kube-system --no-hooks --skip-crds \
     --set proxy.enabled=true,proxy.configMap=kube-proxy,proxy.initSysctls=false \
-    --set shadow.enabled=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
+    --set controllers.enabled=true,shadow.enabled=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
 const AS_WEBHOOK: &str = "--as=system:serviceaccount:kube-system:service-webhook";
 const CRDS: &str = "customresourcedefinitions";
 
