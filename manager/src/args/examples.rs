@@ -11,13 +11,13 @@ Examples:
 pub(super) const RUN: &str = "\
 Examples:
   Run against a lab or a cluster whose own endpoint controllers are off:
-    service-controller-manager run --secure-port 10270 --kubeconfig lab.kubeconfig
+    service-controller-manager run --kubeconfig lab.kubeconfig
   Run a single replica against the cluster of a kubeconfig:
-    service-controller-manager run --secure-port 10270 --kubeconfig ~/.kube/config --leader-elect=false
+    service-controller-manager run --kubeconfig ~/.kube/config --leader-elect=false
   Run read-only alongside kube-controller-manager; report differences in the log and metrics:
-    service-controller-manager run --secure-port 10270 --kubeconfig ~/.kube/config --shadow
+    service-controller-manager run --kubeconfig ~/.kube/config --shadow
   Log as JSON and export reconcile traces:
-    service-controller-manager run --secure-port 10270 --log-format json --tracing-config-file otlp.yaml";
+    service-controller-manager run --log-format json --tracing-config-file otlp.yaml";
 
 pub(super) const DIFF: &str = "\
 Examples:

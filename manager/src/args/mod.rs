@@ -41,9 +41,7 @@ pub(crate) use proxy::{DetectLocalMode, ProxyFlag, RuleFormat};
 pub(crate) use ranges::RangesArgs;
 pub use reference::reference;
 pub use run::RunArgs;
-pub(crate) use run::{
-    DEFAULT_SECURE_PORT, DiffArgs, LeaseArgs, LeaseError, RepairMode, ServingArgs, SyncArgs,
-};
+pub(crate) use run::{DiffArgs, LeaseArgs, LeaseError, RepairMode, ServingArgs, SyncArgs};
 pub(crate) use service_api::duration::GoDuration;
 pub(crate) use service_telemetry::args::{LogFormat, LoggingArgs};
 pub(crate) use shell::{CompletionArgs, ManArgs};
@@ -131,6 +129,8 @@ impl Command {
             Self::Logs(args) => {
                 args.choose_source(!is_default("files")).and_then(|()| args.check_conflicts())?
             }
+            // Otherwise a forgotten shadow process would answer the probes of the active controllers' static pod.
+            Self::Run(args) if args.shadow && is_default("secure_port") => args.serving.secure_port = 0,
             Self::Webhook(args) if is_default("webhook_service") => args.use_pod_namespace(),
             _ => {}
         }
@@ -194,6 +194,24 @@ pub(crate) mod tests {
             panic!("expected the command `run`")
         };
         assert_eq!((logging.verbosity, logging.log_format), (4, LogFormat::Json));
+    }
+
+    #[rstest::rstest]
+    #[case("run", 10270)]
+    #[case("run --shadow", 0)]
+    #[case("run --shadow --secure-port=10270", 10270)]
+    #[case("webhook", 10257)]
+    #[case("announce --node-name=a", 10267)]
+    fn each_component_has_its_own_secure_port(#[case] line: &str, #[case] port: u16) {
+        let words = ["scm"].into_iter().chain(line.split(' '));
+        let matches = without_variables(Cli::command()).try_get_matches_from(words).unwrap();
+        let (Command::Run(RunArgs { serving, .. })
+        | Command::Webhook(WebhookArgs { serving, .. })
+        | Command::Announce(AnnounceArgs { serving, .. })) = Command::read(&matches).unwrap()
+        else {
+            panic!("{line} has no secure port")
+        };
+        assert_eq!(serving.secure_port, port);
     }
 
     #[test]

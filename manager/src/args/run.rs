@@ -37,7 +37,7 @@ pub struct RunArgs {
     #[command(flatten)]
     pub rate: RateArgs,
     /// Write nothing; compare the cluster with what these controllers would write. Logs and counts each difference that lasts longer than
-    /// --shadow-grace. Runs alongside the active controllers and takes no Lease.
+    /// --shadow-grace. Runs alongside the active controllers and takes no Lease. Without --secure-port, it picks a free port and logs it.
     #[arg(long, env = "SCM_SHADOW")]
     pub shadow: bool,
     /// How long a difference must last before it is reported.
@@ -100,8 +100,8 @@ pub struct DiffArgs {
     pub(crate) features: FeatureArgs,
 }
 
-/// The secure port of kube-controller-manager, which is our default too.
-pub(crate) const DEFAULT_SECURE_PORT: u16 = 10257;
+/// The default port of `run`. It differs from kube-controller-manager's, because that program exits if its port is taken.
+pub(super) const DEFAULT_SECURE_PORT: u16 = 10270;
 
 /// The HTTPS port for metrics, health checks and the web UI.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]

@@ -6,11 +6,8 @@ use std::{ffi::OsString, str::FromStr};
 use clap::{Arg, ArgAction, Args, Command, error::ErrorKind};
 use service_controllers_runtime::controller::Controller;
 
-use super::{ControllerSelection, controllers::ENDPOINT_CONTROLLERS};
+use super::{ControllerSelection, controllers::ENDPOINT_CONTROLLERS, run::DEFAULT_SECURE_PORT};
 
-/// The secure port that the corrected command and all examples use. The default port is not suggested, because kube-controller-manager has
-/// the same default and exits if that port is taken.
-const SUGGESTED_PORT: u16 = 10270;
 /// The flags that must not be copied. A copied `--controllers` would disable the very controllers that this program should take over. The
 /// other flags would make both programs use the same port and Lease.
 const FLAGS_NOT_TO_COPY: [&str; 4] =
@@ -123,17 +120,15 @@ fn separate_from_upstream(flags: &mut Vec<String>) -> Vec<String> {
     let given_port: Option<u16> = flag_value(flags, "--secure-port");
     if selection.is_some_and(|selection| selection.enables_extension()) {
         // The list enables a controller that only this program has, so the list was not copied and the flags can stay.
-        if given_port.is_none() {
-            flags.push(format!("--secure-port={SUGGESTED_PORT}"));
-        }
         return Vec::new();
     }
 
     let removed = flags.extract_if(.., |flag| FLAGS_NOT_TO_COPY.contains(&flag_name(flag)));
     let removed = removed.map(|flag| format!("'{}'", flag_name(&flag))).collect();
-    let port = if given_port == Some(SUGGESTED_PORT) { SUGGESTED_PORT + 1 } else { SUGGESTED_PORT };
     flags.push(format!("--controllers={}", ENDPOINT_CONTROLLERS.map(Controller::name).join(",")));
-    flags.push(format!("--secure-port={port}"));
+    if given_port == Some(DEFAULT_SECURE_PORT) {
+        flags.push(format!("--secure-port={}", DEFAULT_SECURE_PORT + 1));
+    }
     removed
 }
 
@@ -221,22 +216,22 @@ mod tests {
     }
 
     #[rstest::rstest]
-    #[case("--allocate-node-cidrs --cluster-cidr 10.0.0.0/8 --controllers=*,tokencleaner", 10270)]
-    #[case("--controllers * --cert-dir=/a --controllers -endpoint,-endpointslice", 10270)]
-    #[case("--profiling --controllers=deployment,not-yet-invented", 10270)]
+    #[case("--allocate-node-cidrs --cluster-cidr 10.0.0.0/8 --controllers=*,tokencleaner", "")]
+    #[case("--controllers * --cert-dir=/a --controllers -endpoint,-endpointslice", "")]
+    #[case("--profiling --controllers=deployment,not-yet-invented", "")]
     #[case(
         "--profiling --leader-elect-resource-name=kube-controller-manager --leader-elect-resource-namespace=a",
-        10270
+        ""
     )]
-    #[case("--profiling --secure-port 10257", 10270)]
-    #[case("--profiling --secure-port=10270", 10271)]
-    #[case("--concurrent-resourceclaim-syncs=5", 10270)]
-    #[case("--controller-shutdown-timeout=5s", 10270)]
+    #[case("--profiling --secure-port 10257", "")]
+    #[case("--profiling --secure-port=10270", " --secure-port=10271")]
+    #[case("--concurrent-resourceclaim-syncs=5", "")]
+    #[case("--controller-shutdown-timeout=5s", "")]
     fn the_suggestion_replaces_the_copied_controller_list_and_port_and_drops_the_lease_flags(
         #[case] given: &str,
-        #[case] port: u16,
+        #[case] port_flag: &str,
     ) {
-        assert_eq!(suggestion(given), format!("{ENDPOINTS} --secure-port={port}"));
+        assert_eq!(suggestion(given), format!("{ENDPOINTS}{port_flag}"));
     }
 
     #[test]
@@ -245,7 +240,7 @@ mod tests {
             suggestion(
                 "--controllers=* --profiling --controllers service-pool --leader-elect-resource-name=pools"
             ),
-            "'--controllers=*,service-pool' --leader-elect-resource-name=pools --secure-port=10270"
+            "'--controllers=*,service-pool' --leader-elect-resource-name=pools"
         );
     }
 
@@ -264,7 +259,7 @@ mod tests {
     )]
     #[case("--allow-untagged-cloud=true --v=2", "--v=2")]
     fn the_suggestion_drops_all_unusable_flags_and_keeps_the_others(#[case] given: &str, #[case] kept: &str) {
-        assert_eq!(suggestion(given), format!("{kept} {ENDPOINTS} --secure-port=10270"));
+        assert_eq!(suggestion(given), format!("{kept} {ENDPOINTS}"));
     }
 
     #[test]

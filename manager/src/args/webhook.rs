@@ -11,6 +11,7 @@ use super::{ConnectionArgs, GoDuration, LoggingArgs, ServingArgs};
 
 /// Flags of `webhook`.
 #[derive(Debug, Args)]
+#[command(mut_arg("secure_port", |port| port.default_value("10257")))]
 pub struct WebhookArgs {
     /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then to the pod's service account.
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]

@@ -26,7 +26,7 @@ use service_web_ui::{Reconciles, WebUi};
 
 use super::{CommandError, controllers, explain::ClusterExplainer, lab::connect_address, shadow};
 use crate::{
-    args::{DEFAULT_SECURE_PORT, LeaseArgs, RunArgs, ServingArgs},
+    args::{LeaseArgs, RunArgs, ServingArgs},
     cluster::{self, ClientHooks},
     shutdown, web_ui,
 };
@@ -45,13 +45,7 @@ pub(super) async fn run(args: RunArgs) -> Result<(), CommandError> {
     let certificate = certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let tls = certificate.server_config_with(|suite| upstream.allows_in_tls12(suite))?;
-    let admin = match admin::bind(bind_address, secure_port, Arc::clone(&tls)).await {
-        // The history needs no port, and another shadow process or a local cluster may have the default one.
-        Err(_) if args.shadow && secure_port == DEFAULT_SECURE_PORT => {
-            admin::bind(bind_address, 0, tls).await?
-        }
-        bound => bound?,
-    };
+    let admin = admin::bind(bind_address, secure_port, tls).await?;
     tracing::info!(address = %admin.address(), "{}", service_controllers_runtime::report::format::LISTENING);
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));

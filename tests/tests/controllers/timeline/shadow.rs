@@ -1,6 +1,5 @@
 //! Tests the history that shadow mode logs with few permissions, with late watches and after interruptions.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -80,8 +79,6 @@ async fn the_default_flags_need_no_crds_and_only_the_role_view() {
     create_pod(&server, "web", 1).await;
     publish(&server, "web").await;
 
-    // The default secure port is taken, by this listener or else by another process.
-    let _taken = TcpListener::bind("127.0.0.1:10257");
     let (proxy, dir) = (Proxy::start(server.target.clone()).await.unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(dir.path().join("config"), kubeconfig_as(&proxy.url(), Some("reader"))).unwrap();
     let mut command = Command::new(BINARY);
@@ -99,7 +96,8 @@ async fn the_default_flags_need_no_crds_and_only_the_role_view() {
     until_logged("OOMKilled").await;
     set_failure(&server, "web", None).await;
     let text = until_logged(r#"was="down""#).await;
-    assert!(text.contains("address=127.0.0.1:"), "{text}");
+    let has_port = |port: &str| text.contains(&format!("address=127.0.0.1:{port}"));
+    assert!(has_port("") && !has_port("10257") && !has_port("10270"), "{text}");
     let list = Command::new(BINARY).args(["logs", "--outages", "run.log"]).current_dir(&dir).output().await;
     assert!(String::from_utf8_lossy(&list.unwrap().stdout).contains("without access to Nodes"), "{text}");
     let outages = Log::read(text.clone(), &server.namespace, None).outages();
