@@ -4,7 +4,7 @@
 //! The *holder* of an address is the node that announces it. After an address has moved, the rules on the new holder forward the packets of
 //! established connections to the previous holders. A previous holder sends a packet back if it does not know the connection.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
@@ -23,7 +23,7 @@ use tokio::sync::mpsc::WeakUnboundedSender;
 use super::messages::Input;
 use crate::metrics::AnnouncerMetrics;
 use crate::plan::model::{Families, ForwardingRule, LinkId, NodeId};
-use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packet_count};
+use crate::wire::nftables::{ARRIVED, DIVERTED, KernelSettings, RECEIVED, SENT, Table, packet_count};
 
 /// A transaction must be sent to the kernel in one message. This size is enough for 30,000 rules.
 const SEND_BUFFER: usize = 16 << 20;
@@ -34,6 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const BLOCKED_PACKETS: u64 = 3;
 /// How long forwarding is suspended after a failure.
 const SUSPENSION: Duration = Duration::from_mins(1);
+/// The loopback interface has this index in every network namespace.
+const LOOPBACK: LinkId = 1;
 
 #[derive(Debug, thiserror::Error)]
 enum Failure {
@@ -94,6 +96,12 @@ pub(super) fn start(
                 );
             }
         }
+        if [&ipv4, &ipv6].into_iter().flatten().any(|writer| !writer.table.can_reset) {
+            tracing::warn!(
+                "a forwarded connection can hang if its Service is recreated; to reset it instead, use a kernel with \
+                 CONFIG_NFT_REJECT_IPV4 and CONFIG_NFT_REJECT_IPV6"
+            );
+        }
         let mut forwarding_rules = Vec::new();
         loop {
             let first_request = match requests.recv_timeout(POLL_INTERVAL) {
@@ -143,8 +151,8 @@ struct TableWriter {
     socket: OwnedFd,
     table: Table,
     installed: Vec<ForwardingRule>,
-    /// The kernel's IP forwarding setting at the time when the installed rules were written.
-    has_ip_forwarding: bool,
+    /// The kernel's settings at the time when the installed rules were written.
+    settings: KernelSettings,
     counts: Counts,
     /// Whether packets were sent between the last two readings.
     has_sent: bool,
@@ -181,24 +189,29 @@ impl TableWriter {
         // In a user namespace the size cannot be forced, and a smaller buffer only limits the number of rules.
         let _ = sockopt::set_socket_send_buffer_size_force(&socket, SEND_BUFFER)
             .or_else(|_| sockopt::set_socket_send_buffer_size(&socket, SEND_BUFFER));
-        let table = Table { name: name.to_owned(), is_ipv4: unspecified.is_ipv4() };
+        let table = Table { name: name.to_owned(), is_ipv4: unspecified.is_ipv4(), can_reset: true };
         let mut writer = Self {
             socket,
             table,
             installed: Vec::new(),
-            has_ip_forwarding: true,
+            settings: KernelSettings { has_ip_forwarding: true, link_names: BTreeMap::new() },
             counts: Counts::default(),
             has_sent: false,
             has_received_forwarded_packet: false,
             suspended_until: Instant::now(),
         };
-        writer.install_rules(&[ForwardingRule {
+        let sample = [ForwardingRule {
             address: unspecified,
-            link: 0,
+            link: LOOPBACK,
             previous: vec![(NodeId(0), unspecified)],
             holder: None,
-            closed_links: [0].into(),
-        }])?;
+            closed_links: [LOOPBACK].into(),
+        }];
+        if writer.install_rules(&sample).is_err() {
+            // Forwarding also works without the rule that resets connections.
+            writer.table.can_reset = false;
+            writer.install_rules(&sample)?;
+        }
         writer.install_rules(&[])?;
         Ok(writer)
     }
@@ -254,25 +267,44 @@ impl TableWriter {
     }
 
     fn install_rules(&mut self, all: &[ForwardingRule]) -> io::Result<()> {
-        let wanted = all.iter().filter(|forward| forward.address.is_ipv4() == self.table.is_ipv4);
-        // Only a previous holder receives packets that it may have to send back.
-        let links: BTreeSet<LinkId> =
-            wanted.clone().filter(|forward| forward.holder.is_some()).map(|forward| forward.link).collect();
-        // Kubernetes needs IP forwarding, so it counts as enabled if the setting cannot be read.
-        let has_ip_forwarding = links.into_iter().all(|link| self.read_ip_forwarding(link).unwrap_or(true));
-        if wanted.clone().ne(&self.installed) || has_ip_forwarding != self.has_ip_forwarding {
-            let wanted: Vec<_> = wanted.cloned().collect();
-            self.transact(&self.table.replace(&wanted, has_ip_forwarding, !self.installed.is_empty()))?;
-            self.installed = wanted;
-            self.has_ip_forwarding = has_ip_forwarding;
+        let rules = all.iter().filter(|forward| forward.address.is_ipv4() == self.table.is_ipv4);
+        let settings = self.read_settings(rules.clone())?;
+        if rules.clone().ne(&self.installed) || settings != self.settings {
+            let rules: Vec<_> = rules.cloned().collect();
+            self.transact(&self.table.replace(&rules, &settings, !self.installed.is_empty()))?;
+            self.installed = rules;
+            self.settings = settings;
         }
         Ok(())
     }
 
+    fn read_settings<'a>(
+        &self,
+        rules: impl Iterator<Item = &'a ForwardingRule> + Clone,
+    ) -> io::Result<KernelSettings> {
+        let links = rules.clone().flat_map(|forward| forward.closed_links.iter().chain([&forward.link]));
+        let mut link_names = BTreeMap::new();
+        for &link in links.collect::<BTreeSet<_>>() {
+            match index_to_name(&self.socket, link) {
+                Err(Errno::NODEV) => {}
+                name => _ = link_names.insert(link, name?),
+            }
+        }
+        // Only a previous holder receives packets that it may have to send back.
+        let returning: BTreeSet<_> = rules
+            .filter(|forward| forward.holder.is_some())
+            .filter_map(|forward| link_names.get(&forward.link))
+            .collect();
+        // Kubernetes needs IP forwarding, so it counts as enabled if the setting cannot be read.
+        let has_ip_forwarding =
+            returning.into_iter().all(|link| self.read_ip_forwarding(link).unwrap_or(true));
+        Ok(KernelSettings { has_ip_forwarding, link_names })
+    }
+
     /// Whether the kernel routes the packets that arrive on a link. For IPv6, the global setting decides this, not the setting of the link.
-    fn read_ip_forwarding(&self, link: LinkId) -> io::Result<bool> {
+    fn read_ip_forwarding(&self, link: &str) -> io::Result<bool> {
         let path = if self.table.is_ipv4 {
-            format!("/proc/sys/net/ipv4/conf/{}/forwarding", index_to_name(&self.socket, link)?)
+            format!("/proc/sys/net/ipv4/conf/{link}/forwarding")
         } else {
             "/proc/sys/net/ipv6/conf/all/forwarding".to_owned()
         };

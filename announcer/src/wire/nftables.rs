@@ -18,16 +18,21 @@
 //!     chain forward { type filter hook forward priority 2147483646
 //!         ip daddr @addresses  jump untranslated }  # The set has each ADDRESS.
 //!     chain untranslated {
-//!         ct status dnat  accept  # The address is an endpoint of another Service.
-//!         ip ttl 159-192  drop
-//!         iif LINK  ip daddr ADDRESS  oif LINK  drop }  # Only on the holder, and also for the link of its default route.
+//!         ct status dnat  ip daddr ADDRESS  ct original ip daddr != ADDRESS  accept  # The address is an endpoint of another Service.
+//!         ip ttl 159-192  jump discard
+//!         iifname LINK  ip daddr ADDRESS  oifname LINK  jump discard }  # Only on the holder, and also for the link of its default route.
+//!     chain discard {
+//!         meta l4proto tcp  ct status & (confirmed | dnat) == confirmed  reject with tcp reset
+//!         drop }
 //!     chain postrouting { type filter hook postrouting priority 2147483646
-//!         icmp type redirect  REDIRECTED_ADDRESS @addresses  drop
+//!         icmp type redirect  jump redirects
 //!         ip ttl 160-193  ct state untracked  jump leaving }
+//!     chain redirects {
+//!         REDIRECTED_ADDRESS ADDRESS  drop }
 //!     chain leaving {
 //!         rt ip nexthop NODE  counter name sent  accept  # For each of HOLDER, FIRST and SECOND.
 //!         ip daddr ADDRESS  drop }
-//!     chain stray {  # Each rule begins with `iif LINK  ip daddr ADDRESS`, and ends with `device LINK  drop`.
+//!     chain stray {  # Each rule begins with `iifname LINK  ip daddr ADDRESS`, and ends with `device iif  drop`.
 //!         # On a previous holder:
 //!         OFFERED  counter name diverted  dup to HOLDER
 //!         RETURNED  ether daddr != HOLDER  counter name diverted  dup to HOLDER
@@ -55,15 +60,22 @@
 //! The kernel sends its own redirect before the chain `untranslated` can drop a packet. For IPv6, that redirect has the MAC address of this
 //! node's neighbour entry, which may be outdated and would send the client to the wrong node.
 //!
+//! The status `dnat` alone does not show that a packet was translated. A firewall reload removes the proxy's chains, and conntrack entries
+//! keep that status while nothing translates their packets. Such packets are only dropped, because the proxy will repair its rules. An
+//! entry that was confirmed without NAT, while the Service did not exist, can never be translated, so its connection is reset.
+//!
+//! An administrator may save the output of `nft list ruleset`, and load it at boot, where one error rejects the whole file. So no rule
+//! uses an interface's index, which `nft` resolves while it loads the file, or looks up raw payload in a typed set.
+//!
 //! The numeric constants come from the kernel's `linux/netfilter/nf_tables.h`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use netlink_bindings::builtin::Nlmsghdr;
 use netlink_bindings::utils::{align, chop_header, finalize_nested_header, push_nested_header, write_header};
 
-use crate::plan::model::{ForwardingRule, Mac};
+use crate::plan::model::{ForwardingRule, LinkId, Mac};
 
 const SUBSYSTEM: u8 = 10;
 const BATCH_BEGIN: u16 = 16;
@@ -94,8 +106,10 @@ const STRAY: &str = "stray";
 const LEAVING: &str = "leaving";
 const OFFERED_CHAIN: &str = "offered";
 const UNTRANSLATED: &str = "untranslated";
+const DISCARD: &str = "discard";
+const REDIRECTS: &str = "redirects";
 /// The chains whose rules depend on the addresses.
-const REPLACED_CHAINS: [&str; 4] = [STRAY, LEAVING, OFFERED_CHAIN, UNTRANSLATED];
+const REPLACED_CHAINS: [&str; 5] = [STRAY, LEAVING, OFFERED_CHAIN, UNTRANSLATED, REDIRECTS];
 const ADDRESSES: &str = "addresses";
 /// With these key types, `nft` prints the elements of a set as addresses.
 const IPV4_KEY: u32 = 7;
@@ -105,8 +119,10 @@ const VERDICT_REGISTER: u32 = 0;
 const REGISTER: u32 = 1;
 const SECOND_REGISTER: u32 = 2;
 const META_IIF: u32 = 4;
-const META_OIF: u32 = 5;
+const META_IIFNAME: u32 = 6;
+const META_OIFNAME: u32 = 7;
 const META_L4PROTO: u32 = 16;
+const INTERFACE_NAME_BYTES: usize = 16;
 const FIB_OUTPUT_INTERFACE: u32 = 1;
 const FIB_SOURCE: u32 = 1;
 const RT_NEXTHOP4: u32 = 1;
@@ -122,6 +138,7 @@ const TO_NETWORK_ORDER: u32 = 1;
 const DROP: i32 = 0;
 const ACCEPT: i32 = 1;
 const JUMP: i32 = -3;
+const REJECT_WITH_RESET: u32 = 1;
 const TCP: u8 = 6;
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
@@ -135,10 +152,14 @@ const ACK: u8 = 0x10;
 const CT_STATE: u32 = 0;
 const CT_STATUS: u32 = 2;
 const CT_EXPIRATION: u32 = 5;
+const CT_DESTINATION_IPV4: u32 = 20;
+const CT_DESTINATION_IPV6: u32 = 22;
+const CT_ORIGINAL_DIRECTION: u8 = 0;
 const CT_INVALID: u32 = 1;
 const CT_ESTABLISHED: u32 = 2;
 const CT_NEW: u32 = 8;
 const CT_UNTRACKED: u32 = 64;
+const CT_CONFIRMED: u32 = 8;
 const CT_DESTINATION_NAT: u32 = 32;
 
 /// A conntrack entry with at most this many milliseconds left belongs to a closed connection, because data or an ACK renews the entry of an
@@ -171,6 +192,16 @@ pub(crate) const RECEIVED: &str = "received";
 pub(crate) struct Table {
     pub(crate) name: String,
     pub(crate) is_ipv4: bool,
+    /// Whether the kernel has the expression `reject`.
+    pub(crate) can_reset: bool,
+}
+
+/// The kernel's settings on which the rules depend.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct KernelSettings {
+    pub(crate) has_ip_forwarding: bool,
+    /// The names of the rules' links. A link that no longer exists has no entry, and gets no rules.
+    pub(crate) link_names: BTreeMap<LinkId, String>,
 }
 
 impl Table {
@@ -178,7 +209,7 @@ impl Table {
     pub(crate) fn replace(
         &self,
         forwarding_rules: &[ForwardingRule],
-        has_ip_forwarding: bool,
+        settings: &KernelSettings,
         exists: bool,
     ) -> Vec<u8> {
         let mut out = Vec::new();
@@ -193,16 +224,18 @@ impl Table {
                 self.message(&mut out, DELETE_RULES, 0, |rules| _ = rules.text(2, chain));
             }
             self.add_rule(&mut out, OFFERED_CHAIN, |rule| {
-                if has_ip_forwarding {
+                if settings.has_ip_forwarding {
                     rule.match_no_route_to_source();
                 }
                 rule.jump(STRAY)
             });
-            self.add_loop_guard(&mut out, forwarding_rules);
+            self.add_loop_guard(&mut out, forwarding_rules, settings);
         }
         self.add_next_hop_check(&mut out, forwarding_rules);
         for forward in forwarding_rules {
-            self.add_forward(&mut out, forward);
+            if let Some(link) = settings.link_names.get(&forward.link) {
+                self.add_forward(&mut out, forward, link);
+            }
         }
         message(&mut out, BATCH_END, 0, [0, 0, 0, SUBSYSTEM], |_| {});
         out
@@ -234,7 +267,7 @@ impl Table {
         self.message(out, NEW_SET, CREATE, |set| {
             set.text(2, ADDRESSES).number(4, key_type).number(5, length).number(10, 1);
         });
-        for name in REPLACED_CHAINS {
+        for name in REPLACED_CHAINS.into_iter().chain([DISCARD]) {
             self.message(out, NEW_CHAIN, CREATE, |chain| _ = chain.text(3, name));
         }
         // The chain `forward` comes last, because that is also where a proxy rejects the packets of a Service without endpoints.
@@ -281,14 +314,21 @@ impl Table {
         self.add_rule(out, "postrouting", |rule| {
             let redirect = if self.is_ipv4 { 5 } else { 137 };
             rule.load_meta(META_L4PROTO).compare(EQUAL, &[icmp]);
-            rule.load_payload(TRANSPORT_HEADER, 0, 1).compare(EQUAL, &[redirect]);
-            rule.load_payload(TRANSPORT_HEADER, REDIRECTED_ADDRESS_OFFSET, length);
-            rule.look_up(ADDRESSES).set_verdict(DROP)
+            rule.load_payload(TRANSPORT_HEADER, 0, 1).compare(EQUAL, &[redirect]).jump(REDIRECTS)
         });
         self.add_rule(out, "postrouting", |rule| {
             self.load_ttl(rule).compare(AT_LEAST, &[LOWEST_TTL]).compare(AT_MOST, &[RELAYED_TTL]);
             rule.match_state(CT_UNTRACKED).jump(LEAVING)
         });
+        if self.can_reset {
+            self.add_rule(out, DISCARD, |rule| {
+                rule.load_meta(META_L4PROTO).compare(EQUAL, &[TCP]).load_conntrack(CT_STATUS);
+                rule.mask(&(CT_CONFIRMED | CT_DESTINATION_NAT).to_ne_bytes())
+                    .compare(EQUAL, &CT_CONFIRMED.to_ne_bytes());
+                rule.expression("reject", |reject| reject.number(1, REJECT_WITH_RESET))
+            });
+        }
+        self.add_rule(out, DISCARD, |rule| rule.set_verdict(DROP));
     }
 
     const fn ttl_offset(&self) -> u32 {
@@ -307,25 +347,38 @@ impl Table {
     }
 
     /// Adds the rules that drop a packet which no proxy has translated, if routing it could bring it back to this node.
-    fn add_loop_guard(&self, out: &mut Vec<u8>, forwarding_rules: &[ForwardingRule]) {
+    fn add_loop_guard(
+        &self,
+        out: &mut Vec<u8>,
+        forwarding_rules: &[ForwardingRule],
+        settings: &KernelSettings,
+    ) {
         self.message(out, DELETE_ELEMENTS, 0, |set| _ = set.text(2, ADDRESSES));
-        self.add_rule(out, UNTRANSLATED, |rule| {
-            rule.match_conntrack(CT_STATUS, CT_DESTINATION_NAT).set_verdict(ACCEPT)
-        });
+        let (_, length) = destination_field(self.is_ipv4);
+        let addresses: BTreeSet<_> = forwarding_rules.iter().map(|forward| forward.address).collect();
+        for address in addresses {
+            let key = octets(address);
+            self.message(out, NEW_ELEMENTS, CREATE, |set| {
+                set.text(2, ADDRESSES).nested(3, |list| list.nested(1, |element| element.value(1, &key)));
+            });
+            self.add_rule(out, UNTRANSLATED, |rule| rule.match_translated_to(address).set_verdict(ACCEPT));
+            self.add_rule(out, REDIRECTS, |rule| {
+                rule.load_payload(TRANSPORT_HEADER, REDIRECTED_ADDRESS_OFFSET, length);
+                rule.compare(EQUAL, &key).set_verdict(DROP)
+            });
+        }
         // The kernel has already subtracted one from the TTL.
         self.add_rule(out, UNTRANSLATED, |rule| {
             self.load_ttl(rule).compare(AT_LEAST, &[LOWEST_TTL - 1]).compare(AT_MOST, &[RELAYED_TTL - 1]);
-            rule.set_verdict(DROP)
+            rule.jump(DISCARD)
         });
         for forward in forwarding_rules {
-            self.message(out, NEW_ELEMENTS, CREATE, |set| {
-                let key = octets(forward.address);
-                set.text(2, ADDRESSES).nested(3, |list| list.nested(1, |element| element.value(1, &key)));
-            });
-            for link in &forward.closed_links {
+            let Some(link) = settings.link_names.get(&forward.link) else { continue };
+            for closed in forward.closed_links.iter().filter_map(|closed| settings.link_names.get(closed)) {
                 self.add_rule(out, UNTRANSLATED, |rule| {
-                    rule.match_arrival(forward).load_meta(META_OIF).compare(EQUAL, &link.to_ne_bytes());
-                    rule.set_verdict(DROP)
+                    rule.match_arrival(link, forward.address)
+                        .match_interface(META_OIFNAME, closed)
+                        .jump(DISCARD)
                 });
             }
         }
@@ -349,17 +402,18 @@ impl Table {
         }
     }
 
-    fn add_forward(&self, out: &mut Vec<u8>, forward: &ForwardingRule) {
+    fn add_forward(&self, out: &mut Vec<u8>, forward: &ForwardingRule, link: &str) {
+        let arrival = (link, forward.address);
         if let Some((mac, holder)) = forward.holder {
-            self.add_diversion(out, forward, holder, |ttl| ttl.compare_masked(EQUAL, OFFERED));
+            self.add_diversion(out, arrival, holder, |ttl| ttl.compare_masked(EQUAL, OFFERED));
             if forward.previous.is_empty() {
                 // The next rules relay packets from nodes and clients that have not noticed the move yet. They skip frames that are
                 // addressed to the holder. If the switch floods such a frame, a bridge passes it to this node too. If these frames were
                 // relayed, the previous holders would multiply each other's copies.
-                self.add_diversion(out, forward, holder, |ttl| {
+                self.add_diversion(out, arrival, holder, |ttl| {
                     ttl.compare_masked(EQUAL, RETURNED).match_frame_not_to(mac)
                 });
-                self.add_diversion(out, forward, holder, |rule| {
+                self.add_diversion(out, arrival, holder, |rule| {
                     rule.compare(DIFFERENT, &[RELAYED_TTL]).compare(DIFFERENT, &[FIRST_TTL]);
                     rule.compare_masked(DIFFERENT, MARKED).match_frame_not_to(mac);
                     self.set_ttl(rule, RELAYED_TTL + 1)
@@ -367,7 +421,7 @@ impl Table {
             }
         }
         for ((_, next_hop), ttl) in forward.previous.iter().zip((0..=FIRST_TTL).rev().step_by(TTL_STEP)) {
-            self.add_diversion(out, forward, *next_hop, |rule| {
+            self.add_diversion(out, arrival, *next_hop, |rule| {
                 if ttl == FIRST_TTL {
                     rule.compare_masked(DIFFERENT, MARKED);
                 } else {
@@ -382,14 +436,14 @@ impl Table {
     fn add_diversion(
         &self,
         out: &mut Vec<u8>,
-        forward: &ForwardingRule,
+        (link, address): (&str, IpAddr),
         next_hop: IpAddr,
         condition: impl FnOnce(&mut Attributes) -> &mut Attributes,
     ) {
-        let link = forward.link.to_ne_bytes();
         self.add_rule(out, STRAY, |rule| {
-            condition(self.load_ttl(rule.match_arrival(forward))).count(DIVERTED);
-            rule.load(REGISTER, &octets(next_hop)).load(SECOND_REGISTER, &link);
+            condition(self.load_ttl(rule.match_arrival(link, address))).count(DIVERTED);
+            rule.load(REGISTER, &octets(next_hop));
+            rule.expression("meta", |meta| meta.number(1, SECOND_REGISTER).number(2, META_IIF));
             rule.expression("dup", |dup| dup.number(1, REGISTER).number(2, SECOND_REGISTER));
             rule.set_verdict(DROP)
         });
@@ -495,9 +549,13 @@ impl Attributes {
         self.load_payload(TRANSPORT_HEADER, TCP_FLAGS_OFFSET, 1)
     }
 
+    fn load_conntrack(&mut self, field: u32) -> &mut Self {
+        self.expression("ct", |ct| ct.number(1, REGISTER).number(2, field))
+    }
+
     /// Loads the remaining lifetime of the conntrack entry. It is converted to network byte order, because comparisons are bytewise.
     fn load_expiration(&mut self) -> &mut Self {
-        self.expression("ct", |ct| ct.number(1, REGISTER).number(2, CT_EXPIRATION));
+        self.load_conntrack(CT_EXPIRATION);
         self.expression("byteorder", |order| {
             order
                 .number(1, REGISTER)
@@ -537,11 +595,25 @@ impl Attributes {
         self.load_payload(NETWORK_HEADER, offset, length).compare(EQUAL, &octets(address))
     }
 
-    /// Matches the packets to a rule's address that have arrived on its link.
-    fn match_arrival(&mut self, forward: &ForwardingRule) -> &mut Self {
-        self.load_meta(META_IIF)
-            .compare(EQUAL, &forward.link.to_ne_bytes())
-            .match_destination(forward.address)
+    /// Matches the packets whose destination has been changed to `address`.
+    fn match_translated_to(&mut self, address: IpAddr) -> &mut Self {
+        let field = if address.is_ipv4() { CT_DESTINATION_IPV4 } else { CT_DESTINATION_IPV6 };
+        self.match_conntrack(CT_STATUS, CT_DESTINATION_NAT).match_destination(address);
+        self.expression("ct", |ct| {
+            ct.number(1, REGISTER).number(2, field).bytes(3, &[CT_ORIGINAL_DIRECTION])
+        });
+        self.compare(DIFFERENT, &octets(address))
+    }
+
+    fn match_interface(&mut self, key: u32, name: &str) -> &mut Self {
+        let mut padded = name.as_bytes().to_vec();
+        padded.resize(INTERFACE_NAME_BYTES, 0);
+        self.load_meta(key).compare(EQUAL, &padded)
+    }
+
+    /// Matches the packets to an address that have arrived on a link.
+    fn match_arrival(&mut self, link: &str, address: IpAddr) -> &mut Self {
+        self.match_interface(META_IIFNAME, link).match_destination(address)
     }
 
     fn match_no_route_to_source(&mut self) -> &mut Self {
@@ -557,8 +629,7 @@ impl Attributes {
 
     /// Matches if a field of the packet's conntrack entry has any of these bits.
     fn match_conntrack(&mut self, field: u32, bits: u32) -> &mut Self {
-        self.expression("ct", |ct| ct.number(1, REGISTER).number(2, field));
-        self.mask(&bits.to_ne_bytes()).compare(DIFFERENT, &[0; 4])
+        self.load_conntrack(field).mask(&bits.to_ne_bytes()).compare(DIFFERENT, &[0; 4])
     }
 
     fn count(&mut self, counter: &str) -> &mut Self {

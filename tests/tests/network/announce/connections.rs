@@ -1,4 +1,5 @@
-//! Tests planned moves of a load balancer address to another node. An established TCP connection must survive or be reset, but never hang.
+//! Tests planned moves of a load balancer address to another node. In these cases, an established TCP connection must survive or be
+//! reset, and must not hang.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};

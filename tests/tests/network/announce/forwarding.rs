@@ -1,7 +1,7 @@
 //! Tests the forwarding of established connections after a load balancer address has moved to another node.
 //!
 //! The holder of an address is the node that announces it. A new holder forwards the packets of older connections to the previous holder.
-//! Each connection must survive or be reset, but never hang.
+//! In these cases, each connection must survive or be reset, and must not hang.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -14,15 +14,19 @@ use service_tests::eventually::eventually;
 
 use super::connections::{LARGE_REPLY, PORT, connect, round_trip, serve_lines, start_proxies};
 use super::lan::{V4, V6};
-use super::site::{Server, Site, fetch, until_metric};
+use super::site::{Server, Site, TIMERS, fetch, until_metric};
 use crate::node::{BINARY, sh, until, until_logged};
 
 /// Starts three nodes with proxies, and creates a dual-stack Service with `externalTrafficPolicy: Local`. Its only pod is on n1.
 async fn start(binary: &str) -> Site {
     let mut site = Site::without_announcers(Server::Lab, 3).await;
-    site.has_net_admin = true;
     binary.clone_into(&mut site.announcer_binary);
     start_proxies(&mut site, false);
+    add_service_and_announcers(site).await
+}
+
+async fn add_service_and_announcers(mut site: Site) -> Site {
+    site.has_net_admin = true;
     ["n1", "n2", "n3"].into_iter().for_each(serve_lines);
     site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")]})).await;
     site.set_endpoints("web", &[("n1", "ready")]).await;
@@ -53,6 +57,15 @@ impl Connections {
     async fn after_move(site: &Site, node: &'static str) -> Self {
         make_only_ready(site, node).await;
         Self::to(node).await
+    }
+
+    /// Cordons all nodes except `holder`, and connects through that node to the pod on n3.
+    async fn through(site: &Site, holder: &str) -> Self {
+        for node in ["n3", "n2", "n1"] {
+            site.patch_node(node, json!({"spec": {"unschedulable": node != holder}})).await;
+        }
+        until_metric(holder, "addresses{state=\"announced\"} 2").await;
+        Self::to("n3").await
     }
 
     #[track_caller]
@@ -222,16 +235,9 @@ async fn only_the_connections_of_a_previous_holder_that_cannot_route_are_reset(#
     let spec = json!({"externalTrafficPolicy": "Cluster"});
     site.send("PATCH", "/api/v1/namespaces/default/services/web", json!({"spec": spec})).await;
     site.set_endpoints("web", &[("n3", "ready")]).await;
-    let connect_through = async |holder| {
-        for node in ["n3", "n2", "n1"] {
-            site.patch_node(node, json!({"spec": {"unschedulable": node != holder}})).await;
-        }
-        until_metric(holder, "addresses{state=\"announced\"} 2").await;
-        Connections::to("n3").await
-    };
-    let first = connect_through("n1").await;
-    let second = connect_through("n2").await;
-    connect_through("n3").await;
+    let first = Connections::through(&site, "n1").await;
+    let second = Connections::through(&site, "n2").await;
+    Connections::through(&site, "n3").await;
     first.assert_alive();
     sh(&format!("ip netns exec n1 sh -ec '{fault}'"));
     first.assert_reset();
@@ -304,6 +310,73 @@ async fn connections_survive_a_move_when_they_reuse_the_source_ports_of_closed_c
     for stream in &streams {
         assert_eq!(round_trip(stream, 1).unwrap(), "n2");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn connections_survive_a_move_although_the_proxies_drop_invalid_packets() {
+    let site = add_service_and_announcers(Site::without_announcers(Server::Lab, 3).await).await;
+    let _proxies = ["n1", "n2", "n3"].map(|node| {
+        site.spawn(
+            node,
+            "",
+            &format!("proxy --proxy-mode=iptables --hostname-override={node} --conntrack-max-per-core=0"),
+        )
+    });
+    for node in &site.nodes {
+        let rules = || sh(&format!("ip netns exec {node} sh -c 'iptables-save; ip6tables-save'"));
+        until("the rules that drop invalid packets", || rules().matches("INVALID").count() == 2).await;
+    }
+    // The pod is on another node than the holder, so that the packets pass the chain `KUBE-FORWARD`.
+    let patch = json!({"spec": {"externalTrafficPolicy": "Cluster"}});
+    site.send("PATCH", "/api/v1/namespaces/default/services/web", patch).await;
+    site.set_endpoints("web", &[("n3", "ready")]).await;
+    let first = Connections::through(&site, "n1").await;
+    let second = Connections::through(&site, "n2").await;
+    Connections::through(&site, "n3").await;
+    for mut stream in first.streams.iter().chain(&second.streams) {
+        assert_eq!(round_trip(stream, 2 << 20).unwrap(), "n3");
+        stream.write_all(b"!").unwrap();
+        stream.read_exact(&mut vec![0; LARGE_REPLY]).unwrap();
+    }
+    until_packets("n1", "received").await;
+    until_packets("n2", "received").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, Python and network tools"]
+async fn a_kernel_that_cannot_reject_packets_forwards_connections_and_warns_once() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../hack/kernel-without.py");
+    let mut site = start(BINARY).await;
+    site.announcers.remove("n2").unwrap().terminate().await.unwrap();
+    let mut announcer =
+        site.spawn("n2", &format!("python3 {script} reject"), &format!("announce --node-name=n2 {TIMERS}"));
+    until_logged(&mut announcer, "joined the election").await;
+    let first = Connections::to("n1").await;
+    Connections::after_move(&site, "n2").await;
+    first.assert_alive();
+    let log = announcer.output();
+    let warnings: Vec<_> = log.lines().filter(|line| line.contains("CONFIG_NFT")).collect();
+    assert!(
+        matches!(warnings[..], [warning] if warning.contains("WARN") && warning.contains("REJECT")),
+        "{log}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn connections_are_still_forwarded_after_the_interfaces_were_renamed() {
+    let site = start(BINARY).await;
+    let first = Connections::to("n1").await;
+    Connections::after_move(&site, "n2").await;
+    for node in ["n1", "n2"] {
+        sh(&format!("ip -n {node} link set eth0 name lan0"));
+        until("the rules for the new name", || {
+            !sh(&format!("ip netns exec {node} nft list ruleset")).contains("eth0")
+        })
+        .await;
+    }
+    first.assert_alive();
 }
 
 /// `SCM_OLD_BINARY` names the binary of the release to upgrade from. By default, the test upgrades from the current build.

@@ -2,36 +2,44 @@
 //!
 //! The holder of an address is the node that announces it.
 
-use std::net::UdpSocket;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
 use rstest::rstest;
 use rustix::net::{AddressFamily, SendFlags, SocketType, ipproto, sendto};
-use serde_json::json;
+use serde_json::{Value, json};
+use service_tests::servers::process::Process;
 
 use super::connections::{PORT, connect, round_trip, serve_lines, start_proxies};
-use super::lan::{V4, V6, build, count_packets, counted_packets, serve, socket, until_reached};
-use super::site::{Server, Site, until_metric};
+use super::lan::{
+    V4, V6, build, count_packets, counted_packets, serve, socket, until_reached, until_reached_on_port,
+};
+use super::site::{SERVICES, Server, Site, until_metric};
 use crate::node::{BINARY, exchange, in_namespace, sh, until, until_logged};
 
 const UNUSED_PORT: u16 = 99;
 
 /// Starts three nodes with proxies, and a dual-stack `Local` Service whose pod is on n1. The caller starts the announcers.
-async fn start(is_kube_proxy: bool) -> Site {
+pub(super) async fn start(is_kube_proxy: bool) -> Site {
     let mut site = Site::without_announcers(Server::Lab, 3).await;
     site.has_net_admin = true;
     start_proxies(&mut site, is_kube_proxy);
     ["n1", "n2", "n3"].into_iter().for_each(serve_lines);
     site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")]})).await;
     site.set_endpoints("web", &[("n1", "ready")]).await;
-    let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local", "ports": [{"port": PORT}]});
-    site.create_service("web", json!({"spec": spec})).await;
+    create_service(&site).await;
     count_packets();
     site
 }
 
+async fn create_service(site: &Site) {
+    let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local", "ports": [{"port": PORT}]});
+    site.create_service("web", json!({"spec": spec})).await;
+}
+
 /// Moves the addresses to a node. The nodes in `draining` keep a pod, so the holder offers them the packets that it does not know.
-async fn move_to(site: &Site, holder: &str, draining: &[&str]) {
+pub(super) async fn move_to(site: &Site, holder: &str, draining: &[&str]) {
     let endpoints: Vec<_> =
         draining.iter().map(|node| (*node, "terminating")).chain([(holder, "ready")]).collect();
     site.set_endpoints("web", &endpoints).await;
@@ -115,6 +123,72 @@ async fn no_neighbour_entry_makes_a_packet_loop(#[case] is_kube_proxy: bool) {
     assert_passed_on_at_most(2, send_fin, PORT).await;
 }
 
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn connections_survive_a_firewall_reload() {
+    let mut site = start(false).await;
+    site.start_announcers("").await;
+    let forwarded = [connect("client", V4, "n1").await, connect("client", V6, "n1").await];
+    move_to(&site, "n2", &["n1"]).await;
+    let direct = [connect("client", V4, "n2").await, connect("client", V6, "n2").await];
+    set_neighbour("n2", "n1");
+    // The proxies are paused, so that the packets arrive before a proxy has repaired its rules.
+    let signal_proxies = async |signal| {
+        for process in site.control_plane.iter().filter_map(|part| part.downcast_ref::<Process>()) {
+            process.signal(signal).await.unwrap();
+        }
+    };
+    for (node, streams) in [("n1", forwarded), ("n2", direct)] {
+        signal_proxies("STOP").await;
+        sh(&format!("ip netns exec {node} nft flush ruleset"));
+        for mut stream in &streams {
+            stream.write_all(b"\n").unwrap();
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        signal_proxies("CONT").await;
+        let replies = tokio::task::spawn_blocking(move || streams.map(|stream| read_reply(&stream)));
+        assert_eq!(replies.await.unwrap(), [Ok(node.to_owned()), Ok(node.to_owned())]);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn forwarded_connections_are_reset_after_their_service_was_recreated() {
+    let mut site = start(false).await;
+    site.start_announcers("").await;
+    let mut streams = Vec::new();
+    for (client, address) in [("client", V4), ("client", V6), ("far", V4), ("far", V6)] {
+        streams.push(connect(client, address, "n1").await);
+    }
+    move_to(&site, "n2", &["n1"]).await;
+    for stream in &streams {
+        assert_eq!(round_trip(stream, 1).unwrap(), "n1");
+    }
+    site.send("DELETE", &format!("{SERVICES}/web"), Value::Null).await;
+    until("the removal of the rules", || {
+        let rules = sh("ip netns exec n2 nft list ruleset");
+        !rules.contains(V4) && !rules.contains(V6)
+    })
+    .await;
+    for mut stream in &streams {
+        stream.write_all(b"\n").unwrap();
+    }
+    until("conntrack entries without NAT", || {
+        sh(&format!("ip netns exec n2 conntrack -L -p tcp --dport {PORT}")).matches("UNREPLIED").count()
+            == streams.len()
+    })
+    .await;
+    create_service(&site).await;
+    let replies = tokio::task::spawn_blocking(move || streams.iter().map(read_reply).collect::<Vec<_>>());
+    assert_eq!(replies.await.unwrap(), vec![Err(ErrorKind::ConnectionReset); 4]);
+}
+
+fn read_reply(mut stream: &TcpStream) -> Result<String, ErrorKind> {
+    let mut name = [0; 2];
+    stream.read_exact(&mut name).map_err(|error| error.kind())?;
+    Ok(String::from_utf8_lossy(&name).into_owned())
+}
+
 /// `SCM_OLD_BINARY` names the binary of the release to upgrade from. By default, every node runs the current build.
 #[rstest]
 #[case::holder("n2")]
@@ -166,6 +240,27 @@ async fn a_node_routes_untranslated_packets_to_the_holder_and_to_its_own_pods() 
     }
 }
 
+/// The holder translates another address to its load balancer address, and routes that to a host on the same link.
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn the_holder_routes_packets_that_were_translated_to_its_address() {
+    let mut site = start(false).await;
+    site.start_announcers("").await;
+    move_to(&site, "n1", &[]).await;
+    serve("router", 82);
+    for (family, address, node, router) in
+        [("ip", V4, "192.0.2.11", "192.0.2.1"), ("ip6", V6, "fd00:1::11", "fd00:1::1")]
+    {
+        sh(&format!(
+            "ip -n router addr add {address} dev lo; ip -n n1 route add {address} via {router}
+            ip netns exec n1 nft 'table {family} other {{
+                chain pre {{ type nat hook prerouting priority -160; tcp dport 82 dnat to {address}; }};
+                chain post {{ type nat hook postrouting priority 100; tcp dport 82 masquerade; }}; }}'"
+        ));
+        until_reached_on_port("client", socket(node, 82), |host| host == "router").await;
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs root, Python and network tools"]
 async fn a_node_whose_kernel_rejects_the_rules_against_loops_announces_without_forwarding() {
@@ -177,7 +272,7 @@ async fn a_node_whose_kernel_rejects_the_rules_against_loops_announces_without_f
     let first = connect("client", V4, "n1").await;
     site.set_endpoints("web", &[("n1", "stopping"), ("n2", "ready")]).await;
     connect("client", V4, "n2").await;
-    assert_eq!(round_trip(&first, 1).unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    assert_eq!(round_trip(&first, 1).unwrap_err().kind(), ErrorKind::ConnectionReset);
     let log = announcer.output();
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("established connections")).collect();
     assert!(matches!(warnings[..], [warning] if warning.contains("WARN")), "{log}");

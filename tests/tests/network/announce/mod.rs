@@ -13,4 +13,5 @@ mod migration;
 mod moves;
 mod owners;
 mod ranks;
+mod saved_rules;
 mod site;

@@ -21,6 +21,8 @@
 //! * A NAT may reuse the port of a closed connection. The holder mistakes the new connection for the closed connection, and so does a node
 //!   with `nf_conntrack_tcp_be_liberal=1`. This matters if the address moves twice within two minutes. The new connection may then be
 //!   reset, or may hang if the old pod is gone. The holder has this problem even without forwarding.
+//! * A client that lost power may reuse the port of a connection that it never closed. If the address has moved twice within an hour, the
+//!   old conntrack entry on an earlier holder can capture the new connection, which then hangs.
 //! * A move may reset the connections of a client whose packets arrive with a TTL from 160 to 193.
 //! * If several previous holders cannot send packets back, only the most recent of them keeps its connections.
 //! * An announcer forwards only to nodes whose heartbeats it has heard since it started.
