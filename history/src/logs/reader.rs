@@ -167,7 +167,7 @@ mod tests {
 
     #[rstest]
     fn the_later_pieces_of_a_long_line_are_continuations(#[values(false, true)] is_cri: bool) {
-        let piece = [b'x'; MAX_RECORD_BYTES / 2];
+        let piece = vec![b'x'; MAX_RECORD_BYTES / 2];
         let long = if is_cri {
             [cri("stderr P", &piece).repeat(4), cri("stderr F", b"x")].concat()
         } else {
