@@ -10,14 +10,14 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::plan::rank::ProxyState;
+use crate::plan::timers::ENDPOINT_TIMEOUT;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the start or restart of a proxy may take.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often, and for how long, a health check node port is tried.
+/// How often a health check node port is tried.
 const ENDPOINT_INTERVAL: Duration = Duration::from_millis(50);
-const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reports each change of the proxy's state, and never returns. `starting` keeps the announcer unready. It is dropped when the proxy is
 /// healthy or has taken too long to start.
@@ -71,7 +71,7 @@ pub(crate) async fn until_endpoints_are_served(ports: &[SocketAddr]) {
             }
         }
     };
-    let _ = timeout(ENDPOINT_TIMEOUT, wait).await;
+    let _ = timeout(Duration::from_millis(ENDPOINT_TIMEOUT), wait).await;
 }
 
 async fn is_healthy(address: SocketAddr) -> io::Result<bool> {

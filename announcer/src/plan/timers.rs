@@ -7,6 +7,9 @@ use std::time::Duration;
 /// A time on a monotonic clock, or a duration, in milliseconds.
 pub(crate) type Millis = u64;
 
+/// A node with a new local endpoint waits at most this long for its Service proxy before it takes the address.
+pub(crate) const ENDPOINT_TIMEOUT: Millis = 5000;
+
 /// The timers that determine how quickly a failed node is replaced. They may differ between nodes, because each heartbeat specifies its own
 /// lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -34,7 +34,7 @@ use crate::plan::model::{
     Predecessor, ProcessId, Stage,
 };
 use crate::plan::rank::{Attachment, Placement, ProxyState, Rank};
-use crate::plan::timers::{Millis, Timers};
+use crate::plan::timers::{ENDPOINT_TIMEOUT, Millis, Timers};
 
 /// The time between probes of an address if a host answers for the address but sends no heartbeats.
 const REPROBE_INTERVAL: Millis = 1000;
@@ -132,6 +132,10 @@ pub(super) struct AddressElection {
     vacant_since: Option<Millis>,
     /// The time since which the current candidates could have taken the address.
     electing_since: Option<Millis>,
+    /// Whether an announcer ran on one of the candidates in the last round without a holder.
+    had_candidate: bool,
+    /// Until this time, a new candidate may be waiting for its Service proxy. Heartbeats do not report that wait.
+    proxy_wait_end: Millis,
     /// The time since which this process has tried to take the address while it has no holder.
     competing_since: Option<Millis>,
     /// When this process began to wait for its forwarding rules, which is the last step before it takes the address.
@@ -175,6 +179,11 @@ impl AddressElection {
             // The kernel can report a loss of carrier late. This process has then mistaken its own outage for a failure of the holder, so
             // record that holder again.
             self.record_move(node, now);
+        }
+        let has_new_candidate =
+            setup.eligibility.candidates.iter().any(|new| self.placement(new.node).is_none());
+        if has_new_candidate && setup.eligibility.local_endpoints.is_some() {
+            self.proxy_wait_end = now + ENDPOINT_TIMEOUT;
         }
         self.is_cache_suspect &= setup.eligibility.candidates == self.setup.eligibility.candidates;
         self.setup = setup;
@@ -387,10 +396,11 @@ impl AddressElection {
         }
         self.vacant_since.get_or_insert(round.now);
         let has_candidate = self.placement(round.own.node).is_some() || self.has_successor(peers);
-        if has_candidate && self.election_result == Some(ElectionResult::Vacant { has_candidate: false }) {
-            self.electing_since = None;
+        if !std::mem::replace(&mut self.had_candidate, has_candidate) && has_candidate {
+            self.electing_since = Some(round.now);
         }
         let since = *self.electing_since.get_or_insert(round.now);
+        let since = if has_candidate { since.max(self.proxy_wait_end) } else { since };
         let conflict = rival.or_else(|| peers.conflicts(address).next().map(|(_, mac)| peers.host(mac)));
         if let Some(host) = conflict.filter(|_| self.is_new_or_given_back()) {
             self.electing_since = None;

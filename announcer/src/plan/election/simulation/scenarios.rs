@@ -15,6 +15,7 @@ use crate::plan::model::{
     ProcessId, Stage,
 };
 use crate::plan::rank::{Health, Rank};
+use crate::plan::timers::ENDPOINT_TIMEOUT;
 use crate::quick_or_full;
 
 fn first_address() -> IpAddr {
@@ -612,13 +613,48 @@ fn a_starting_candidate_is_not_reported_as_lacking_an_interface() {
             [&ElectionResult::Vacant { has_candidate: false }]
         );
         world.start(0);
-        world.run_checking(SETTLE_TIME, |world| {
-            let mut election_results = world.processes.values().flat_map(|process| process.election_results.values());
-            assert!(election_results.all(|election_result| *election_result != ElectionResult::Vacant { has_candidate: true }));
-        });
+        world.run_checking(SETTLE_TIME, assert_no_missing_interface);
         assert!(world.clients_reach_all_addresses());
         world.kill(0);
     }
+}
+
+fn assert_no_missing_interface(world: &World) {
+    let mut results = world.processes.values().flat_map(|process| process.election_results.values());
+    assert!(
+        results.all(|result| *result != ElectionResult::Vacant { has_candidate: true }),
+        "at {}",
+        world.now
+    );
+}
+
+#[test]
+fn a_restarting_candidate_is_not_reported_as_lacking_an_interface() {
+    let mut world = World::new(0, 2, 1);
+    world.set_endpoints(first_address(), &[(0, Ready)]);
+    world.settle();
+    for pause in (1500..3000).step_by(50) {
+        world.kill(0);
+        world.run_checking(pause, assert_no_missing_interface);
+        world.start(0);
+        world.run_checking(3000, assert_no_missing_interface);
+        assert_eq!(world.holders(first_address()), [0]);
+    }
+}
+
+#[test]
+fn a_candidate_that_waits_for_its_proxy_is_not_reported_as_lacking_an_interface() {
+    let mut world = World::new(0, 2, 1);
+    world.set_endpoints(first_address(), &[(1, Ready)]);
+    world.settle();
+    world.set_endpoints(first_address(), &[]);
+    world.run(SETTLE_TIME);
+    world.edit_node(0, |node| node.awaits_proxy = true);
+    world.set_endpoints(first_address(), &[(0, Ready)]);
+    world.run_checking(ENDPOINT_TIMEOUT, assert_no_missing_interface);
+    world.edit_node(0, |node| node.awaits_proxy = false);
+    world.run_checking(SETTLE_TIME, assert_no_missing_interface);
+    assert_eq!(world.holders(first_address()), [0]);
 }
 
 #[test]

@@ -80,6 +80,8 @@ pub(super) struct Node {
     pub(super) lacks_uplink: bool,
     pub(super) lacks_carrier: bool,
     pub(super) cannot_forward: bool,
+    /// The Service proxy has not reported a new local endpoint yet.
+    pub(super) awaits_proxy: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -351,6 +353,7 @@ impl World {
                 links: chosen.iter().map(|(link, _)| *link).collect(),
                 attachment: chosen.iter().map(|(_, attachment)| *attachment).max().unwrap_or_default(),
                 lacks_link_local_address: address.is_ipv6() && node.lacks_link_local_address,
+                awaits_proxy: node.awaits_proxy,
                 ..AddressSetup::default()
             };
             election.set_address(*address, setup, self.now);
