@@ -235,7 +235,8 @@ async fn health_checks_handle_draining_misconfiguration_and_tls_safely() {
     let server = &run.server;
     let scenarios = [
         a_failed_endpoint_stays_unready_while_the_last_healthy_endpoint_drains(server).boxed_local(),
-        an_endpoint_is_reset_when_probing_its_address_becomes_forbidden(server).boxed_local(),
+        a_failed_endpoint_stays_unready_when_probing_it_becomes_forbidden(server).boxed_local(),
+        an_endpoint_that_its_author_drained_stays_unready(server).boxed_local(),
         an_invalid_annotation_keeps_the_conditions(server).boxed_local(),
         a_finished_pod_does_not_block_its_address(server).boxed_local(),
         a_server_side_apply_succeeds_after_a_recovery(server).boxed_local(),
@@ -272,12 +273,26 @@ async fn a_failed_endpoint_stays_unready_while_the_last_healthy_endpoint_drains(
     assert_eq!(slice["endpoints"][0]["conditions"]["serving"], true);
 }
 
-async fn an_endpoint_is_reset_when_probing_its_address_becomes_forbidden(server: &ApiServer) {
+async fn a_failed_endpoint_stays_unready_when_probing_it_becomes_forbidden(server: &ApiServer) {
     let _backends = one_of_two_fails(server, "taken", 21).await;
     let spec = json!({"ports": [{"port": 80}], "externalIPs": ["192.0.2.22"]});
     server.send("POST", SERVICES, &service("taker", &spec)).await.unwrap();
+    let messages = until_event(server, "taken", "HealthCheckAddressNotAllowed").await;
+    assert!(messages[0].ends_with("stay unready: 192.0.2.22"), "{messages:?}");
+    until_readiness(server, "taken", "+-").await;
+    patch(server, "taken", json!({"metadata": {"annotations": {HEALTH_CHECK: null}}})).await;
     let slice = until_readiness(server, "taken", "++").await;
     assert_eq!(slice["endpoints"][1]["conditions"], json!({}));
+}
+
+async fn an_endpoint_that_its_author_drained_stays_unready(server: &ApiServer) {
+    let backends = [Backend::start(25).await, Backend::start(26).await];
+    let mut manifest = slice(server, "drained", HTTP_CHECK, &[25, 26]);
+    manifest["endpoints"][1]["conditions"] = json!({"ready": false});
+    let path = server.apply(&manifest).await.unwrap();
+    backends[1].until_probed(4).await;
+    let slice = server.send("GET", &path, &Value::Null).await.unwrap();
+    assert_eq!(slice["endpoints"][1]["conditions"], json!({"ready": false}));
 }
 
 async fn an_invalid_annotation_keeps_the_conditions(server: &ApiServer) {

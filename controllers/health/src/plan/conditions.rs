@@ -35,7 +35,11 @@ pub(super) enum DesiredConditions {
     Unchanged,
     /// The conditions that the slice's author wrote.
     Original,
-    Serving(bool),
+    /// The endpoint may not be probed. It stays out of service if it has failed, and otherwise has its author's conditions.
+    Unprobed,
+    /// The author's conditions, except that a terminating endpoint is not ready.
+    Passed,
+    Failed,
 }
 
 /// The two conditions that the controller writes. An absent condition means true.
@@ -47,27 +51,52 @@ struct Readiness {
     serving: Option<bool>,
 }
 
+/// The author's conditions of an endpoint that the controller has overridden.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Original {
+    #[serde(flatten)]
+    readiness: Readiness,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    terminating: bool,
+}
+
 /// The value of [`ORIGINAL_CONDITIONS`].
-type Originals = BTreeMap<IpAddr, Readiness>;
+type Originals = BTreeMap<IpAddr, Original>;
 
 impl Readiness {
     const FAILED: Self = Self { ready: Some(false), serving: Some(false) };
-    const PASSED: Self = Self { ready: Some(true), serving: Some(true) };
+    const DRAINING: Self = Self { ready: Some(false), serving: Some(true) };
 
     fn of(endpoint: &Endpoint) -> Self {
         let conditions = endpoint.conditions.clone().unwrap_or_default();
         Self { ready: conditions.ready, serving: conditions.serving }
     }
+}
 
-    fn with_defaults(self) -> Self {
-        Self { ready: self.ready.or(Some(true)), serving: self.serving.or(Some(true)) }
+impl Original {
+    /// Whether the endpoint still has conditions that the controller could have written. Any others come from a later edit by the author.
+    fn is_overridden_in(self, endpoint: &Endpoint) -> bool {
+        match Readiness::of(endpoint) {
+            Readiness::FAILED => true,
+            Readiness::DRAINING => self.terminating || is_terminating(endpoint),
+            _ => false,
+        }
     }
+}
 
-    /// Whether these conditions could be the controller's override of `original`. An override sets both conditions and differs from
-    /// `original`. Any other conditions come from a later edit by the author.
-    fn could_be_override_of(self, original: Self) -> bool {
-        self == self.with_defaults() && self != original.with_defaults()
-    }
+fn recorded_originals(slice: &EndpointSlice) -> Option<Originals> {
+    annotation(slice, ORIGINAL_CONDITIONS).map(|text| serde_json::from_str(text).unwrap_or_default())
+}
+
+/// The addresses that stay out of service because they had failed when their probes were no longer allowed.
+pub(super) fn held_out(checked: &CheckedSlice<'_>) -> Vec<IpAddr> {
+    let originals = recorded_originals(checked.object).unwrap_or_default();
+    let failed =
+        endpoints(checked.object).iter().filter(|endpoint| Readiness::of(endpoint) == Readiness::FAILED);
+    failed
+        .filter_map(address)
+        .filter(|address| checked.may_not_probe(*address) && originals.contains_key(address))
+        .collect()
 }
 
 pub(super) fn patch(
@@ -78,8 +107,7 @@ pub(super) fn patch(
         return None;
     }
     let slice = checked.object;
-    let stored =
-        annotation(slice, ORIGINAL_CONDITIONS).map(|text| serde_json::from_str(text).unwrap_or_default());
+    let stored = recorded_originals(slice);
     let earlier_originals = stored.clone().unwrap_or_else(|| unrecorded_originals(checked));
     let mut originals = Originals::new();
     let mut updated = endpoints(slice).to_vec();
@@ -87,16 +115,12 @@ pub(super) fn patch(
     for endpoint in &mut updated {
         let Some(address) = address(endpoint) else { continue };
         let current = Readiness::of(endpoint);
-        let recorded = earlier_originals
-            .get(&address)
-            .copied()
-            .filter(|original| current.could_be_override_of(*original));
-        let original = recorded.unwrap_or(current);
+        let recorded = earlier_originals.get(&address).filter(|original| original.is_overridden_in(endpoint));
+        let original = recorded.map_or(current, |original| original.readiness);
         let new = readiness_for(endpoint, original, desired(address));
-        // If the original conditions already say that the endpoint has failed, this controller may have written them itself. They are
-        // therefore neither recorded nor restored.
-        if new != original && original != Readiness::FAILED {
-            originals.insert(address, original);
+        if new != original {
+            originals
+                .insert(address, Original { readiness: original, terminating: is_terminating(endpoint) });
         }
         if new != current {
             let conditions = endpoint.conditions.get_or_insert_default();
@@ -116,26 +140,32 @@ pub(super) fn patch(
         return Some(SlicePatch { slice: Arc::clone(slice), body, summary });
     }
     if originals.is_empty() {
-        let all_pass = checked.probed().all(|(_, health)| health.last_passed);
+        // An endpoint that its author has taken out of service may never pass.
+        let in_service = updated.iter().filter(|endpoint| takes_traffic(endpoint));
+        let all_pass = in_service
+            .filter_map(|endpoint| checked.health(address(endpoint)?))
+            .all(|health| health.last_passed);
         return (all_pass && (stored.is_some() || owns_endpoints(slice))).then(|| release_ownership(slice));
     }
     let summary = "record the original conditions".to_owned();
     (stored != Some(originals)).then(|| SlicePatch { slice: Arc::clone(slice), body, summary })
 }
 
-/// Returns the conditions to write. If the author's conditions already have the desired meaning, they are kept as written. A terminating
-/// endpoint never becomes ready.
+/// Returns the conditions to write. They never give an endpoint traffic that its `original` conditions deny.
 fn readiness_for(endpoint: &Endpoint, original: Readiness, desired: DesiredConditions) -> Readiness {
-    let explicit = match desired {
-        DesiredConditions::Unchanged => return Readiness::of(endpoint),
-        DesiredConditions::Original => return original,
-        DesiredConditions::Serving(false) => Readiness::FAILED,
-        DesiredConditions::Serving(true) if is_terminating(endpoint) => {
-            Readiness { ready: Some(false), serving: Some(true) }
+    let current = Readiness::of(endpoint);
+    let is_unready = original.ready == Some(false);
+    // Proxies still use a terminating endpoint if it is serving.
+    let is_draining = is_terminating(endpoint) && original.serving != Some(false);
+    match desired {
+        DesiredConditions::Unchanged => current,
+        DesiredConditions::Unprobed if current == Readiness::FAILED => current,
+        DesiredConditions::Failed if !is_unready || is_draining => Readiness::FAILED,
+        DesiredConditions::Passed if !is_unready && is_terminating(endpoint) => {
+            Readiness { ready: Some(false), serving: Some(is_draining) }
         }
-        DesiredConditions::Serving(true) => Readiness::PASSED,
-    };
-    if original.with_defaults() == explicit { original } else { explicit }
+        _ => original,
+    }
 }
 
 /// Reconstructs the original conditions of the endpoints that version 0.2.0 marked as failed. That version did not record the original
@@ -147,7 +177,7 @@ fn unrecorded_originals(checked: &CheckedSlice<'_>) -> Originals {
     let marked =
         endpoints(checked.object).iter().filter(|endpoint| Readiness::of(endpoint) == Readiness::FAILED);
     let probed = marked.filter_map(address).filter(|address| !checked.refused.contains_key(address));
-    probed.map(|address| (address, Readiness::default())).collect()
+    probed.map(|address| (address, Original::default())).collect()
 }
 
 /// Removes the annotation and our entry in the managed fields.

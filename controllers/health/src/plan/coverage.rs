@@ -91,6 +91,15 @@ impl<'a> CheckedSlice<'a> {
         self.endpoints.iter().map(|(address, health)| (self.key(*address), probe(health))).collect()
     }
 
+    /// Whether the slice asks for probes of this address, but they are not allowed.
+    pub(super) fn may_not_probe(&self, address: IpAddr) -> bool {
+        match self.check {
+            Check::Limited => true,
+            Check::Running(_) => self.refused.contains_key(&address),
+            Check::Absent | Check::Invalid(_) => false,
+        }
+    }
+
     /// The state of an endpoint, if probes are sent to it.
     pub(super) fn health(&self, address: IpAddr) -> Option<Health> {
         self.endpoints.get(&address).copied().filter(|health| health.local_error.is_none())

@@ -46,7 +46,7 @@ pub(crate) struct Plan {
     /// The warnings that apply now, whether or not they have been emitted before.
     pub(crate) warnings: BTreeSet<EventContent>,
     pub(crate) unhealthy: Vec<(IpAddr, Failure)>,
-    /// The slices that have a health check, or still have this controller's metadata from a removed check.
+    /// The slices for which the end of a warning is reported. A failed endpoint that may not be probed any more has not recovered.
     slices: Vec<Reference>,
 }
 
@@ -77,7 +77,9 @@ pub(crate) fn plan(input: &Input<'_>) -> Plan {
         }));
         plan.warnings.extend(warnings::of_slice(checked, family_health, &input.slices, &checked_slices));
         plan.unhealthy.extend(checked.failures());
-        plan.slices.push(Reference::new(Kind::EndpointSlice, &checked.object.metadata));
+        if conditions::held_out(checked).is_empty() {
+            plan.slices.push(Reference::new(Kind::EndpointSlice, &checked.object.metadata));
+        }
     }
     plan.warnings.extend(input.annotated_service.map(warnings::of_annotated_service));
     plan
@@ -93,13 +95,15 @@ fn desired_conditions(
         (Check::Running(check), Some(health)) => (check, health),
         // A typo in the annotation must not send traffic to endpoints that are known to be dead.
         (Check::Invalid(_), _) => return DesiredConditions::Unchanged,
+        _ if checked.may_not_probe(address) => return DesiredConditions::Unprobed,
         _ => return DesiredConditions::Original,
     };
     // `fails_open` means that if all endpoints fail, they all stay in service.
     match family_health {
-        FamilyHealth::AllFail if check.fails_open => DesiredConditions::Serving(true),
+        FamilyHealth::AllFail if check.fails_open => DesiredConditions::Passed,
         FamilyHealth::Undecided if check.fails_open => DesiredConditions::Unchanged,
-        _ => DesiredConditions::Serving(health.is_healthy),
+        _ if health.is_healthy => DesiredConditions::Passed,
+        _ => DesiredConditions::Failed,
     }
 }
 

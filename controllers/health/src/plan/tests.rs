@@ -136,14 +136,88 @@ fn endpoints_that_fail_together_stay_ready_unless_fail_open_is_false() {
     assert_eq!(Cluster::new("failureThreshold: 2, failOpen: false").probe("++ -- -- --"), ["-+", "--"]);
 }
 
-#[test]
-fn an_endpoint_that_starts_unready_stays_unready_until_its_probe_passes() {
+#[rstest]
+#[case(json!({"ready": false}))]
+#[case(json!({"ready": false, "serving": true}))]
+#[case(json!({"ready": false, "serving": false}))]
+#[case(json!({"ready": false, "serving": false, "terminating": true}))]
+fn no_probe_makes_an_endpoint_ready_against_its_author(
+    #[case] conditions: Value,
+    #[values("++ ++", "+- ++", "-- -- ++", "+- +-")] results: &str,
+) {
     let mut cluster = Cluster::new("failureThreshold: 1");
+    *cluster.conditions(1) = conditions;
+    let written = cluster.slices.clone();
+    cluster.settle();
+    assert_eq!(cluster.probe(results), [""; 0]);
+    assert_eq!(cluster.slices, written);
+}
+
+#[rstest]
+#[case(json!({"ready": false}))]
+#[case(json!({"ready": false, "serving": true}))]
+fn an_endpoint_that_is_drained_while_it_fails_stays_unready(#[case] conditions: Value) {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.probe("+-");
+    *cluster.conditions(1) = conditions.clone();
+    cluster.settle();
+    assert_eq!(cluster.slices[0]["metadata"], Cluster::new("failureThreshold: 1").slices[0]["metadata"]);
+    cluster.probe("++ ++");
+    assert_eq!(*cluster.conditions(1), conditions);
+}
+
+#[test]
+fn an_endpoint_that_stops_terminating_is_ready_again() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.probe("++");
+    for (terminating, readiness) in [(true, "+-"), (false, "++")] {
+        cluster.conditions(1)["terminating"] = json!(terminating);
+        cluster.settle();
+        assert_eq!(cluster.readiness(), readiness);
+    }
+}
+
+#[test]
+fn an_endpoint_that_an_earlier_release_made_ready_stays_ready_until_its_author_writes_it() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    *cluster.conditions(1) = json!({"ready": true, "serving": true});
+    cluster.slices[0]["metadata"]["annotations"][ORIGINAL_CONDITIONS] =
+        json!(r#"{"192.0.2.2":{"ready":false}}"#);
+    cluster.slices[0]["metadata"]["managedFields"] = managed_by_us();
     cluster.last_plan = Plan::default();
-    *cluster.conditions(0) = json!({"ready": false});
+    cluster.settle();
+    assert_eq!(cluster.probe("++ +- ++"), ["+-", "++"]);
     *cluster.conditions(1) = json!({"ready": false});
+    cluster.settle();
+    cluster.probe("++");
+    assert_eq!(cluster.readiness(), "+-");
+}
+
+#[rstest]
+#[case::address_no_longer_allowed("192.0.2.1/32", 0)]
+#[case::namespace_at_its_limit("192.0.2.0/24", 9999)]
+fn a_failed_endpoint_that_may_not_be_probed_stays_unready(
+    #[case] allowed: &'static str,
+    #[case] load_of_others: usize,
+    #[values(false, true)] removes_annotation: bool,
+) {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.probe("+-");
+    let before = cluster.last_plan.warnings.clone();
+    (cluster.allowed, cluster.load_of_others) = (allowed, load_of_others);
     assert_eq!(cluster.settle(), 0);
-    assert_eq!(cluster.probe("+-"), ["+-"]);
+    let message = &cluster.last_plan.warnings.first().unwrap().message;
+    assert!(message.ends_with("stay unready: 192.0.2.2"), "{message}");
+    assert_eq!(resolved(&before, &cluster.last_plan), []);
+    if removes_annotation {
+        cluster.annotate(&Value::Null);
+        cluster.settle();
+    } else {
+        (cluster.allowed, cluster.load_of_others) = ("192.0.2.0/24", 0);
+        cluster.settle();
+        assert_eq!(cluster.probe("++"), ["++"]);
+    }
+    assert_eq!(cluster.slices[0]["endpoints"], slice("db")["endpoints"]);
 }
 
 #[test]
@@ -181,8 +255,6 @@ fn recovery_restores_the_conditions_that_the_author_wrote_during_the_failure() {
 
 #[rstest]
 #[case::annotation_removed(|cluster: &mut Cluster| cluster.annotate(&Value::Null))]
-#[case::address_no_longer_allowed(|cluster: &mut Cluster| cluster.allowed = "192.0.2.1/32")]
-#[case::namespace_at_its_limit(|cluster: &mut Cluster| cluster.load_of_others = 9999)]
 #[case::probes_cannot_be_sent(|cluster: &mut Cluster| _ = cluster.probe("+?"))]
 fn an_endpoint_that_is_no_longer_probed_is_restored(#[case] stop: fn(&mut Cluster)) {
     let mut cluster = Cluster::new("failureThreshold: 1");
@@ -224,9 +296,7 @@ fn an_endpoint_that_the_previous_release_marked_as_failed_is_restored() {
     cluster.slices[0]["metadata"]["managedFields"] = managed_by_us();
     assert_eq!(cluster.settle(), 1);
     assert_eq!(cluster.readiness(), "+-");
-    cluster.allowed = "192.0.2.1/32";
-    cluster.settle();
-    assert_eq!(cluster.readiness(), "++");
+    assert_eq!(cluster.probe("++"), ["++"]);
 }
 
 #[rstest]

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use service_controllers_runtime::report::words::few as short_list;
 
+use super::conditions::held_out;
 use super::coverage::{Check, CheckedSlice, NAMESPACE_LIMIT};
 use super::{FamilyHealth, Plan};
 use crate::annotation::{HEALTH_CHECK, HealthCheck, InvalidCheck};
@@ -137,16 +138,31 @@ fn invalid_check_warnings(checked: &CheckedSlice<'_>, error: &InvalidCheck) -> V
 
 fn refusal_warning(checked: &CheckedSlice<'_>) -> Option<EventContent> {
     let descriptions = checked.refused.iter().map(|(address, rejection)| format!("{address} {rejection}"));
-    (!checked.refused.is_empty())
-        .then(|| on_slice(checked, NOT_ALLOWED, format!("not probed: {}", short_list(descriptions))))
+    (!checked.refused.is_empty()).then(|| {
+        on_slice(
+            checked,
+            NOT_ALLOWED,
+            format!("not probed: {}{}", short_list(descriptions), effect_of_not_probing(checked)),
+        )
+    })
 }
 
 fn limit_warning(checked: &CheckedSlice<'_>) -> EventContent {
     let message = format!(
         "not probed: the namespace would exceed {NAMESPACE_LIMIT} checked endpoints or {NAMESPACE_LIMIT} probes in 10 s; \
-         raise periodSeconds, or check fewer endpoints"
+         raise periodSeconds, or check fewer endpoints{}",
+        effect_of_not_probing(checked)
     );
     on_slice(checked, LIMITED, message)
+}
+
+fn effect_of_not_probing(checked: &CheckedSlice<'_>) -> String {
+    let failed = held_out(checked);
+    if failed.is_empty() {
+        return String::new();
+    }
+    let failed = short_list(failed.iter().map(ToString::to_string));
+    format!("; until they pass a probe or the annotation is removed, these endpoints stay unready: {failed}")
 }
 
 fn unsent_warning(checked: &CheckedSlice<'_>) -> Option<EventContent> {
