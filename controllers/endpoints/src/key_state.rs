@@ -11,6 +11,7 @@ use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::index::pods::PodIndex;
 
 use crate::endpointslice::events::ServiceEvents;
+use crate::endpointslice::plan::hints::CountByZone;
 use crate::overlay::Overlay;
 use crate::repairs::Repairs;
 use crate::trigger_times::{TriggerTimes, earlier_of};
@@ -47,6 +48,10 @@ pub(crate) struct KeyState {
     pub(crate) slice_events: ServiceEvents,
     /// Whether a change of one pod could change the conditions of the others in the last plan.
     pub(crate) depends_on_all_pods: bool,
+    /// The hints of `topology-mode: Auto` when upstream would last have synced the Service. We also update hints on other occasions.
+    pub(crate) synced_hints: Vec<CountByZone>,
+    /// If this is false, upstream would sync the Service now, so the next plan replaces `synced_hints`.
+    pub(crate) has_synced_hints: bool,
 }
 
 impl KeyState {
@@ -77,6 +82,7 @@ impl KeyState {
     /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
     pub(crate) fn service_deleted(&mut self) {
         self.has_attempted_pods = false;
+        self.synced_hints.clear();
         self.trigger_times = TriggerTimes::default();
         self.slice_events = ServiceEvents::default();
         self.depends_on_all_pods = false;
@@ -107,6 +113,7 @@ impl KeyState {
     pub(crate) fn begin_plan_without_pods(&mut self) {
         self.changed_pods = Some(BTreeSet::new());
         self.has_attempted_pods = false;
+        self.synced_hints.clear();
     }
 }
 

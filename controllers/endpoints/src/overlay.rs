@@ -3,6 +3,7 @@
 //! Only the watch writes to the cache, and the watch may lag. Without the overlay, the next plan would create a slice twice, or update an
 //! outdated version. The overlay also distinguishes the events of our own writes from the events of other clients' writes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use service_client::text::{Text, Uid};
@@ -44,7 +45,7 @@ pub(crate) struct Observed {
 /// Holds one Service's objects as the API server returned them in responses, until the watch delivers the same or a later version.
 #[derive(Debug)]
 pub(crate) struct Overlay<T> {
-    entries: Vec<Entry<T>>,
+    entries: BTreeMap<Text, Entry<T>>,
     /// The watch events that arrive while requests are in flight. The event of our own write may arrive before the response, so these
     /// events are classified only after the responses.
     deferred: Option<Vec<Observed>>,
@@ -53,7 +54,6 @@ pub(crate) struct Overlay<T> {
 
 #[derive(Debug)]
 struct Entry<T> {
-    name: Text,
     uid: Uid,
     version: u64,
     /// `None` if the object is deleted.
@@ -62,7 +62,7 @@ struct Entry<T> {
 
 impl<T> Default for Overlay<T> {
     fn default() -> Self {
-        Self { entries: Vec::new(), deferred: None, needs_read: false }
+        Self { entries: BTreeMap::new(), deferred: None, needs_read: false }
     }
 }
 
@@ -82,10 +82,10 @@ impl<T: Managed> Overlay<T> {
         &'a self,
         cached: impl Iterator<Item = (&'a Text, &'a T)>,
     ) -> impl Iterator<Item = &'a T> {
-        let untouched = cached.filter(|(name, _)| self.entries.iter().all(|entry| entry.name != **name));
+        let untouched = cached.filter(|(name, _)| !self.entries.contains_key(*name));
         untouched
             .map(|(_, object)| object)
-            .chain(self.entries.iter().filter_map(|entry| entry.object.as_ref()))
+            .chain(self.entries.values().filter_map(|entry| entry.object.as_ref()))
     }
 
     /// Requires a read from the API server before the next plan.
@@ -110,18 +110,13 @@ impl<T: Managed> Overlay<T> {
     /// Records an object that a response returned.
     pub(crate) fn stored(&mut self, name: &Text, object: T) {
         let (uid, version) = object.identity();
-        self.put(Entry { name: name.clone(), uid: uid.clone(), version, object: Some(object) });
+        self.entries.insert(name.clone(), Entry { uid: uid.clone(), version, object: Some(object) });
     }
 
     /// Records that an object no longer exists, according to a response.
     pub(crate) fn deleted(&mut self, name: &Text, object: &T) {
         let (uid, version) = object.identity();
-        self.put(Entry { name: name.clone(), uid: uid.clone(), version, object: None });
-    }
-
-    fn put(&mut self, entry: Entry<T>) {
-        self.entries.retain(|other| other.name != entry.name);
-        self.entries.push(entry);
+        self.entries.insert(name.clone(), Entry { uid: uid.clone(), version, object: None });
     }
 
     /// Ends the deferral of watch events, after all responses have been recorded. Returns the deferred events that show a change by
@@ -133,9 +128,9 @@ impl<T: Managed> Overlay<T> {
         let mut deferred = self.deferred.take().unwrap_or_default();
         deferred.retain(|event| self.observe(event));
         // A read, or an update that changed nothing, causes no watch event. So drop the entries that the cache already matches.
-        self.entries.retain(|entry| {
+        self.entries.retain(|name, entry| {
             entry.object.is_none()
-                || cached(&entry.name).is_none_or(|cached| cached.identity() != (&entry.uid, entry.version))
+                || cached(name).is_none_or(|cached| cached.identity() != (&entry.uid, entry.version))
         });
         deferred
     }
@@ -146,10 +141,7 @@ impl<T: Managed> Overlay<T> {
             deferred.push(event.clone());
             return false;
         }
-        let Some(position) = self.entries.iter().position(|entry| entry.name == event.name) else {
-            return event.is_changed;
-        };
-        let entry = &self.entries[position];
+        let Some(entry) = self.entries.get(&event.name) else { return event.is_changed };
         let (same_object, is_newer) = (event.uid == entry.uid, event.version > entry.version);
         let (is_ours, is_foreign) = if entry.object.is_some() {
             (
@@ -161,7 +153,7 @@ impl<T: Managed> Overlay<T> {
         };
         // If both flags are false, the event is older than the entry, so the entry stays.
         if is_ours || is_foreign {
-            self.entries.swap_remove(position);
+            self.entries.remove(&event.name);
         }
         is_foreign
     }

@@ -79,9 +79,9 @@ impl State {
     pub(crate) fn source_changed(&mut self, key: &Key) {
         let had_assumed_nodes = key.controller == Controller::Slices
             && self.index.forget_assumed_nodes(&key.namespace, &key.name);
-        if let Some(state) = self.keys.get_mut(key)
-            && (std::mem::take(&mut state.is_edited) || had_assumed_nodes)
-        {
+        let Some(state) = self.keys.get_mut(key) else { return };
+        state.has_synced_hints = false;
+        if std::mem::take(&mut state.is_edited) || had_assumed_nodes || !state.synced_hints.is_empty() {
             state.plan_all_pods();
         }
     }

@@ -1,5 +1,6 @@
 //! Handles watch events. Each event updates the cache and enqueues the Services that it affects.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use service_client::keys::OVER_CAPACITY;
@@ -19,6 +20,7 @@ use service_controllers_runtime::reconcile::WorkItem;
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::report::trigger::Event;
 
+use crate::endpointslice::plan::hints;
 use crate::key_state::{KeyState, cached_slices};
 use crate::log;
 use crate::overlay::Observed;
@@ -121,7 +123,7 @@ impl State {
         self.node_changed(&change);
     }
 
-    /// As with upstream, the deletion of a Node does not remove its pods.
+    /// As with upstream, the deletion of a Node does not remove its pods, unless it overloads the hints of their Service.
     fn delete_node(&mut self, name: &str) {
         let Some(node) = self.index.nodes.get(name).cloned() else { return };
         let mut change = self.index.delete_node(name);
@@ -140,16 +142,31 @@ impl State {
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::NodeChanged).about(Some(&change.name)));
         }
         // The hints of these Services depend on each zone's share of the CPU.
-        for (namespace, service) in &change.shares {
-            self.enqueue(
-                WorkItem::new(
-                    Key::new(Controller::Slices, namespace, service),
-                    Urgency::Now,
-                    Event::ZoneShares,
-                )
-                .about(Some(&change.name)),
-            );
+        let mut with_hints: BTreeSet<Key> = change
+            .shares
+            .iter()
+            .map(|(namespace, service)| Key::new(Controller::Slices, namespace, service))
+            .collect();
+        if change.affects_zones {
+            for key in self.keys_with_overloaded_hints() {
+                self.source_changed(&key);
+                with_hints.insert(key);
+            }
         }
+        for key in with_hints {
+            self.enqueue(WorkItem::new(key, Urgency::Now, Event::ZoneShares).about(Some(&change.name)));
+        }
+    }
+
+    /// The Services that upstream syncs after a change of the Nodes. A sync that is still due sees the change too, as when several Nodes
+    /// are deleted together.
+    fn keys_with_overloaded_hints(&self) -> Vec<Key> {
+        let overloaded = self.keys.iter().filter(|(_, state)| {
+            let mut families = state.synced_hints.iter();
+            families
+                .any(|hinted| !state.has_synced_hints || hints::are_overloaded(hinted, &self.index.topology))
+        });
+        overloaded.map(|(key, _)| key.clone()).collect()
     }
 
     pub(crate) fn apply_service(&mut self, service: &ServiceWire) {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 
+use super::Snapshot;
 use super::report::{EndpointConditions, EndpointHints, FamilyVerdict, SliceState};
 use crate::cache::{AddressType, Endpoint, Pod, Port, Service, Slice, SliceManager};
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::endpointslice::plan::{self, SlicePlan};
-use crate::index::Index;
 use crate::requests::slices::SliceWrite;
 use crate::text::{Address, Uid};
 use crate::verdict::EndpointRules;
@@ -127,7 +127,13 @@ impl Planned {
     /// Plans the slices for the pods of a Service.
     ///
     /// If the pods are unknown, the existing slices are assumed to be up to date.
-    pub(crate) fn of_pods(index: &Index, service: &Service, max_per_slice: usize, pods_known: bool) -> Self {
+    pub(crate) fn of_pods(
+        snapshot: &Snapshot,
+        service: &Service,
+        max_per_slice: usize,
+        pods_known: bool,
+    ) -> Self {
+        let index = &snapshot.index;
         let in_namespace = index.namespace(&service.namespace);
         let slices = in_namespace
             .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Slices, &service.name));
@@ -152,7 +158,11 @@ impl Planned {
         } else {
             let mirror = in_namespace
                 .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Mirrors, &service.name));
-            plan::without_selector(index, service, slices, mirror)
+            let is_edited = |slice: &Slice| {
+                snapshot.edited_slices.contains(&(service.namespace.to_string(), slice.name.to_string()))
+            };
+            let unedited: Vec<_> = slices.iter().filter(|slice| !is_edited(slice)).cloned().collect();
+            plan::without_selector(index, service, &unedited, mirror)
         };
         Self { pairs: pairs(slices, &plan.writes), plan }
     }

@@ -161,7 +161,7 @@ pub(crate) fn diagnose(
 
 /// The slices that a Service has, paired with the slices that it should have.
 pub(super) fn plan(snapshot: &Snapshot, service: &Service, settings: &Settings) -> Planned {
-    Planned::of_pods(&snapshot.index, service, settings.max_endpoints_per_slice, snapshot.can_plan(service))
+    Planned::of_pods(snapshot, service, settings.max_endpoints_per_slice, snapshot.can_plan(service))
         .accepting_old_slices()
 }
 

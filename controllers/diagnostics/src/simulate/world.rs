@@ -97,7 +97,7 @@ impl World<'_> {
     fn reconcile_slices(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
         let Some(service) = self.snapshot.index.service(namespace, name).cloned() else { return };
         let pods_known = self.snapshot.can_plan(&service);
-        let planned = Planned::of_pods(&self.snapshot.index, &service, self.max_per_slice, pods_known);
+        let planned = Planned::of_pods(&self.snapshot, &service, self.max_per_slice, pods_known);
         self.write_slices(namespace, name, planned.pairs, out);
     }
 

@@ -1,5 +1,6 @@
 //! The cached objects from which the EndpointSlices of a Service are planned.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -39,6 +40,6 @@ pub enum Scope<'a> {
         /// The changed pods, by name. A pod is `None` if it was deleted or is no longer selected.
         changed: Vec<(Text, Option<&'a Pod>)>,
         /// The indexes in [`Inputs::slices`] of the slices that contain those pods.
-        touched: Vec<usize>,
+        touched: BTreeSet<usize>,
     },
 }

@@ -2,6 +2,7 @@
 //!
 //! `plan` decides the writes from `inputs`, and `events` decides which Events to emit.
 
+pub mod authors;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub mod inputs;

@@ -1,6 +1,6 @@
 //! Describes the effect of successful slice writes in the log: which endpoints joined, left or changed, and how many are ready.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use service_client::keys;
@@ -171,8 +171,8 @@ impl Logger<'_> {
 /// Returns the slices with `writes` applied. The written slices lack the metadata that the API server assigns.
 fn with_writes(slices: &[Arc<Slice>], writes: &[SliceWrite]) -> Vec<Arc<Slice>> {
     let written = writes.iter().map(SliceWrite::before_and_after);
-    let replaced: Vec<_> = written.clone().filter_map(|(old, _)| Some(&old?.name)).collect();
-    let kept = slices.iter().filter(|slice| !replaced.contains(&&slice.name)).cloned();
+    let replaced: BTreeSet<_> = written.clone().filter_map(|(old, _)| Some(&old?.name)).collect();
+    let kept = slices.iter().filter(|slice| !replaced.contains(&slice.name)).cloned();
     kept.chain(written.filter_map(|(_, new)| new.cloned().map(Arc::new))).collect()
 }
 

@@ -1,6 +1,6 @@
 //! Pure functions that plan the slices that mirror an `Endpoints` object.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt};
@@ -48,12 +48,6 @@ struct DesiredSlice {
 type Identity = (Address, Option<Text>, Option<Text>, Option<Text>);
 
 impl DesiredSlice {
-    fn new(family: AddressType, ports: Ports, endpoint: Endpoint) -> Self {
-        let mut desired = Self { family, ports, endpoints: Vec::new(), positions: HashMap::default() };
-        desired.add(endpoint);
-        desired
-    }
-
     /// Adds an endpoint, or replaces the endpoint with the same identity. Duplicates occur because one address can have several text forms.
     fn add(&mut self, endpoint: Endpoint) {
         let position = *self.positions.entry(identity(&endpoint)).or_insert(self.endpoints.len());
@@ -87,14 +81,18 @@ pub fn plan(
 ) -> MirrorPlan {
     let mut plan = MirrorPlan::default();
     let mirrored = desired_slices(subsets, max, &mut plan);
-    let mut unmatched: Vec<&Arc<Slice>> = slices.iter().filter(|s| !s.deleting).collect();
-    let mut creates = VecDeque::new();
+    let mut unmatched: Vec<Option<&Arc<Slice>>> = slices.iter().filter(|s| !s.deleting).map(Some).collect();
+    let mut first_with_ports: HashMap<(AddressType, Ports), usize> = HashMap::new();
+    for (position, slice) in unmatched.iter().flatten().enumerate() {
+        first_with_ports.entry((slice.family, slice.ports.clone())).or_insert(position);
+    }
+    let mut creates: BTreeMap<AddressType, VecDeque<DesiredSlice>> = BTreeMap::new();
     let annotations = object.annotations.without(|k| k == keys::TRIGGER_TIME || k == keys::LAST_APPLIED);
     for desired in mirrored {
-        let position = unmatched.iter().position(|s| s.family == desired.family && s.ports == desired.ports);
-        let Some(old) = position.map(|position| unmatched.remove(position)) else {
+        let position = first_with_ports.get(&(desired.family, desired.ports.clone()));
+        let Some(old) = position.and_then(|position| unmatched[*position].take()) else {
             plan.added += desired.endpoints.len();
-            creates.push_back(desired);
+            creates.entry(desired.family).or_default().push_back(desired);
             continue;
         };
         let kept = old.endpoints.iter().filter(|e| desired.positions.contains_key(&identity(e))).count();
@@ -116,10 +114,9 @@ pub fn plan(
             plan.writes.push(rewrite(old, new));
         }
     }
-    for old in unmatched {
+    for old in unmatched.into_iter().flatten() {
         plan.removed += old.endpoints.len();
-        let position = creates.iter().position(|desired| desired.family == old.family);
-        let Some(desired) = position.and_then(|position| creates.remove(position)) else {
+        let Some(desired) = creates.get_mut(&old.family).and_then(VecDeque::pop_front) else {
             plan.writes.push(SliceWrite::Delete(Arc::clone(old)));
             continue;
         };
@@ -128,7 +125,8 @@ pub fn plan(
     if !object.deleting {
         plan.writes.extend(
             creates
-                .into_iter()
+                .into_values()
+                .flatten()
                 .map(|desired| SliceWrite::Create(new_slice(name, object, &annotations, desired))),
         );
     }
@@ -156,6 +154,7 @@ fn desired_slices(subsets: &[Subset], max: usize, plan: &mut MirrorPlan) -> Vec<
         }
     }
     let mut mirrored: Vec<DesiredSlice> = Vec::new();
+    let mut position_by_ports = HashMap::new();
     for subset in packer.finish() {
         let ports: Ports = subset.ports.iter().cloned().collect();
         let mut room = max;
@@ -174,11 +173,16 @@ fn desired_slices(subsets: &[Subset], max: usize, plan: &mut MirrorPlan) -> Vec<
                     Some(false) => AddressType::IPv4,
                 };
                 room -= 1;
-                let endpoint = endpoint(address, ready);
-                match mirrored.iter_mut().find(|p| p.family == family && p.ports == ports) {
-                    Some(desired) => desired.add(endpoint),
-                    None => mirrored.push(DesiredSlice::new(family, ports.clone(), endpoint)),
+                let position = *position_by_ports.entry((family, ports.clone())).or_insert(mirrored.len());
+                if position == mirrored.len() {
+                    mirrored.push(DesiredSlice {
+                        family,
+                        ports: ports.clone(),
+                        endpoints: Vec::new(),
+                        positions: HashMap::new(),
+                    });
                 }
+                mirrored[position].add(endpoint(address, ready));
             }
         }
     }

@@ -1,9 +1,10 @@
 //! The reconciler of the EndpointSlice controller. It reads the cache, calls the pure planner and sends the planned writes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use service_client::objects::ObjectKind;
 use service_client::text::Text;
 use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::Controller;
@@ -15,6 +16,7 @@ use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::trigger::Event;
 
 use crate::context::Context;
+use crate::endpointslice::authors::SliceAuthors;
 use crate::endpointslice::explain::explain;
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::endpointslice::plan::{self, SlicePlan};
@@ -63,7 +65,10 @@ impl Reconciler for SliceController {
         context.require_usable_caches(attempt)?;
 
         // 2. Plan the writes.
-        let plan = self.plan(attempt);
+        let mut plan = self.plan(attempt);
+        if plan.lost_selector.is_some() {
+            self.spare_edited_slices(attempt, &mut plan).await?;
+        }
 
         // 3. Back off if another client keeps undoing the writes.
         if !plan.writes.is_empty()
@@ -147,6 +152,10 @@ impl SliceController {
             .and_then(|changed| incremental_plan(&inputs, namespace, changed))
             .unwrap_or_else(|| full_plan(&inputs, namespace));
 
+        if !std::mem::replace(&mut service_state.has_synced_hints, true) {
+            service_state.synced_hints.clone_from(&plan.hinted);
+        }
+
         let events = service_state.slice_events.for_plan(
             service,
             &namespace.pods,
@@ -164,6 +173,27 @@ impl SliceController {
             is_from_pods: true,
             ..PlannedWrites::new(plan, service)
         }
+    }
+
+    /// Drops the writes of the slices in which a user may have written an address. The cache has no managed fields, so they are read from
+    /// the API server.
+    async fn spare_edited_slices(&self, attempt: &Attempt, plan: &mut PlannedWrites) -> Result<(), Error> {
+        let stored: Vec<SliceAuthors> = self.0.list(attempt, ObjectKind::Slices).await?;
+        let stored: BTreeMap<_, _> =
+            stored.iter().map(|slice| (slice.metadata.name.as_str(), slice)).collect();
+        for write in std::mem::take(&mut plan.writes) {
+            let (Some(old), new) = write.before_and_after() else { continue };
+            let stored = stored
+                .get(&*old.name)
+                .filter(|slice| slice.metadata.resource_version.parse() == Ok(old.version));
+            if stored.ok_or(Error::Postponed)?.are_controllers() == Some(true) {
+                plan.writes.push(write);
+            } else {
+                plan.counts.removed -= old.endpoints.len() - new.map_or(0, |new| new.endpoints.len());
+            }
+        }
+        plan.lost_selector.take_if(|_| plan.writes.is_empty());
+        Ok(())
     }
 
     async fn apply(&self, attempt: &Attempt, plan: PlannedWrites) -> Result<(), Error> {

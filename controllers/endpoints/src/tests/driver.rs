@@ -39,6 +39,7 @@ pub(super) struct Outbox {
 enum Request {
     Write(Write, Sender<RequestResult<MetaWire>>),
     Service(Sender<RequestResult<Bytes>>),
+    SliceAuthors(Sender<RequestResult<Bytes>>),
     Slices(Sender<RequestResult<Vec<SliceWire>>>),
     Endpoints(Sender<RequestResult<EndpointsWire>>),
 }
@@ -67,6 +68,9 @@ impl Server for Outbox {
     }
 
     fn get(&self, path: String) -> BoxFuture<'_, RequestResult<Bytes>> {
+        if path.contains("/endpointslices?") {
+            return self.send(Request::SliceAuthors);
+        }
         assert!(path.contains("/services?"), "unexpected read of {path}");
         self.send(Request::Service)
     }
@@ -171,6 +175,17 @@ impl Sim {
                 let exists = self.services.contains_key(&*key.name);
                 let list = if exists { r#"{"items": [{}]}"# } else { r#"{"items": []}"# };
                 response.send(Ok(list.into())).unwrap();
+            }
+            Request::SliceAuthors(response) => {
+                let item = |SliceWire { metadata, .. }: &SliceWire| {
+                    let is_edited = self.edited_slices.contains(&metadata.name);
+                    let manager = if is_edited { "kubectl-edit" } else { "service-controller-manager" };
+                    serde_json::json!({"metadata": {"name": metadata.name, "resourceVersion": metadata.resource_version,
+                        "managedFields": [{"manager": manager, "fieldsV1": {"f:endpoints": {}}}]}})
+                };
+                let list =
+                    serde_json::json!({"items": self.slices_of(&key.name).map(item).collect::<Vec<_>>()});
+                response.send(Ok(list.to_string().into())).unwrap();
             }
             Request::Slices(response) => {
                 let found: Vec<SliceWire> = self.slices_of(&key.name).cloned().collect();

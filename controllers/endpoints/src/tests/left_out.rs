@@ -130,7 +130,9 @@ fn the_pod_of_a_deleted_node_stays_until_the_service_or_a_pod_changes(
     #[case] stays: bool,
 ) {
     let mut sim = Sim::new(100);
+    // With these shares, two pods get no hints that the deletion could overload.
     sim.node(node("n2", Some("zone-b")));
+    sim.node(node("spare", Some("zone-b")));
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.pod(on_node("n2", pod("p2", "web", "10.1.0.2")));
     let mut web = service("web", "web");
@@ -180,4 +182,59 @@ fn hints_that_proxies_ignore_are_reported_once() {
     // No Event is emitted if none of the endpoints has a zone.
     sim.node(node("n1", None));
     assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
+}
+
+/// A Service with `topology-mode: Auto`, and one pod on each of `count` Nodes in each of the zones `a` and `b`.
+fn sim_with_zones(count: usize) -> Sim {
+    let mut sim = Sim::new(100);
+    sim.node_deleted("n1");
+    for (network, zone) in ["a", "b"].into_iter().enumerate() {
+        for number in 0..count {
+            let name = format!("{zone}{number}");
+            sim.node(node(&name, Some(zone)));
+            sim.pod(on_node(&name, pod(&name, "web", &format!("10.1.{network}.{number}"))));
+        }
+    }
+    let mut web = service("web", "web");
+    web.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()));
+    sim.service(web);
+    sim.settle();
+    sim
+}
+
+fn hinted_pods(sim: &mut Sim) -> Vec<String> {
+    sim.settle();
+    let hinted = only_slice(sim, "web").endpoints.iter().filter(|endpoint| endpoint.hints.is_some());
+    let mut pods: Vec<_> = hinted.filter_map(|endpoint| endpoint.node_name.clone()).collect();
+    pods.sort();
+    pods
+}
+
+#[rstest]
+#[case::one_node(2, &["a1"], &["a0", "b0", "b1"])]
+#[case::two_nodes_at_once(2, &["a1", "b1"], &["a0", "b0"])]
+#[case::no_overload(4, &["a3"], &["a0", "a1", "a2", "a3", "b0", "b1", "b2", "b3"])]
+fn the_pods_of_deleted_nodes_leave_if_that_overloads_their_hints(
+    #[case] count: usize,
+    #[case] deleted: &[&str],
+    #[case] expected: &[&str],
+) {
+    let mut sim = sim_with_zones(count);
+    for name in deleted {
+        sim.node_deleted(name);
+    }
+    assert_eq!(hinted_pods(&mut sim), expected);
+    assert_eq!(sim.slice_addresses("web").len(), expected.len());
+}
+
+#[test]
+fn hints_that_upstream_would_not_have_given_remove_no_pod() {
+    let mut sim = sim_with_zones(2);
+    sim.node(node("without-zone", None));
+    assert_eq!(hinted_pods(&mut sim), [""; 0]);
+    sim.node_deleted("without-zone");
+    assert_eq!(hinted_pods(&mut sim).len(), 4);
+    sim.node_deleted("a1");
+    sim.settle();
+    assert_eq!(sim.slice_addresses("web").len(), 4);
 }

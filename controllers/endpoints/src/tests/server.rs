@@ -1,6 +1,6 @@
 //! An in-memory API server for slices and Endpoints, with watches that feed the controllers' cache.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use service_client::api::{RequestError, RequestResult, Verb, Write};
@@ -37,6 +37,8 @@ pub(crate) struct Sim {
     pub(crate) nodes: BTreeMap<String, NodeWire>,
     pub(crate) services: BTreeMap<String, ServiceWire>,
     pub(crate) slices: BTreeMap<String, SliceWire>,
+    /// The names of the slices that another client wrote last.
+    pub(crate) edited_slices: BTreeSet<String>,
     pub(crate) endpoints: BTreeMap<String, EndpointsWire>,
     /// The events of slices and Endpoints that the watch has not delivered yet.
     delayed: Vec<PendingEvent>,
@@ -170,6 +172,7 @@ impl Sim {
             nodes: BTreeMap::new(),
             services: BTreeMap::new(),
             slices: BTreeMap::new(),
+            edited_slices: BTreeSet::new(),
             endpoints: BTreeMap::new(),
             delayed: Vec::new(),
             slow_watch: false,
@@ -244,6 +247,7 @@ impl Sim {
     /// Writes a slice as another client.
     pub(crate) fn put_slice_as_other_client(&mut self, mut slice: SliceWire) {
         self.version += 1;
+        self.edited_slices.insert(slice.metadata.name.clone());
         slice.metadata.resource_version = self.version.to_string();
         self.slices.insert(slice.metadata.name.clone(), slice.clone());
         self.emit(PendingEvent::Slice(slice));
@@ -408,6 +412,7 @@ impl Sim {
             slice.metadata.generation = old.metadata.generation + 1;
         }
         version.clone_into(&mut slice.metadata.resource_version);
+        self.edited_slices.remove(name);
         self.slices.insert(slice.metadata.name.clone(), slice.clone());
         self.emit(PendingEvent::Slice(slice.clone()));
         Ok(slice.metadata)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rstest::rstest;
 use service_client::keys;
-use service_client::objects::{EndpointsWire, IntOrText, ServiceWire};
+use service_client::objects::{EndpointsWire, IntOrText, ServiceWire, SliceWire};
 use service_controllers_runtime::controller::{Controller, Key};
 
 use super::objects::{endpoints, only_slice, sim_with_two_pods};
@@ -146,6 +146,8 @@ fn without_a_selector_only_a_replaced_pod_is_removed(
     change(&mut object);
     sim.change_service("web", |service| service.spec.selector = None);
     sim.put_slice_as_other_client(slice);
+    // After a write by an earlier release, the controller is the field manager of the user's address.
+    sim.edited_slices.clear();
     sim.put_endpoints_as_other_client(object);
     sim.settle();
     let left = &sim.slices[&name].endpoints;
@@ -188,11 +190,38 @@ fn without_a_selector_a_pod_that_a_user_listed_stays_and_the_old_address_of_a_re
     slice.endpoints.sort_by_key(|endpoint| endpoint.addresses.clone());
     slice.endpoints[0].target_ref.as_mut().unwrap().uid = None;
     sim.put_slice_as_other_client(slice);
+    sim.edited_slices.clear();
     sim.remove_pod("p2");
     sim.pod(pod("p2", "web", "10.9.0.2"));
     sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.1"]));
     sim.settle();
     assert_eq!(slice_by_pod(&sim).into_keys().collect::<Vec<_>>(), ["p1"]);
+}
+
+#[rstest]
+fn without_a_selector_a_slice_that_a_user_edited_is_left_alone(#[values(false, true)] is_watch_slow: bool) {
+    let mut sim = sim_with_two_pods();
+    sim.change_service("web", |web| web.spec.selector = None);
+    sim.settle();
+    let mut slice = only_slice_of_pods(&sim);
+    slice.endpoints[0].addresses = vec!["198.51.100.7".into()];
+    sim.remove_pod("p1");
+    sim.remove_pod("p2");
+    sim.put_endpoints_as_other_client(endpoints("web", &["198.51.100.8"]));
+    sim.reconcile(&Key::new(Controller::Mirrors, &"default".into(), &"web".into()));
+    sim.slow_watch = is_watch_slow;
+    sim.put_slice_as_other_client(slice);
+    sim.reconcile(&Key::new(Controller::Slices, &"default".into(), &"web".into()));
+    sim.catch_up();
+    sim.settle();
+    let left = only_slice_of_pods(&sim).endpoints;
+    assert_eq!((left[0].addresses[0].as_str(), left.len()), ("198.51.100.7", 2));
+    assert!(sim.events.iter().all(|event| event.reason != "SelectorRemoved"));
+}
+
+fn only_slice_of_pods(sim: &Sim) -> SliceWire {
+    let is_of_pods = |slice: &&SliceWire| slice.metadata.owner_references[0].kind == "Service";
+    sim.slices.values().find(is_of_pods).unwrap().clone()
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The Nodes that one Service assumes to exist, although they are not in the cache.
 //!
 //! Upstream notices a deleted Node only when it next syncs a Service. The pods may still run, and the Node may be about to register again.
-//! We reconcile on more occasions than upstream, so each Service remembers such a Node until the Service or one of its pods changes.
+//! We reconcile on more occasions than upstream, so each Service remembers such a Node until upstream would sync it.
 
 use std::sync::Arc;
 

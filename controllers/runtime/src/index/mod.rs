@@ -112,6 +112,8 @@ pub struct NodeChange {
     pub services: Vec<(Text, Text)>,
     /// The namespace and name of each Service with `topology-mode: Auto`. Filled only if a zone's share of the cluster's CPU changed.
     pub shares: Vec<(Text, Text)>,
+    /// Whether the Node was added, was deleted, or changed its zone or its readiness. Upstream then checks for overloaded hints.
+    pub affects_zones: bool,
 }
 
 /// A change of a pod, with the pod's namespace and name.
@@ -218,9 +220,10 @@ impl Index {
         if old.as_ref() == Some(node) {
             return NodeChange::default();
         }
-        let has_new_zone = old.is_none_or(|old| old.zone != node.zone);
+        let has_new_zone = old.as_ref().is_none_or(|old| old.zone != node.zone);
+        let affects_zones = has_new_zone || old.is_some_and(|old| old.ready != node.ready);
         let services = if has_new_zone { self.services_with_pod_on(&name) } else { Vec::new() };
-        NodeChange { name, services, shares: self.update_zone_shares() }
+        NodeChange { name, services, shares: self.update_zone_shares(), affects_zones }
     }
 
     /// Removes a node.
@@ -230,7 +233,7 @@ impl Index {
         self.unready_nodes.remove(&name);
         self.forget_kubelet(&name);
         let services = self.services_with_pod_on(&name);
-        NodeChange { name, services, shares: self.update_zone_shares() }
+        NodeChange { name, services, shares: self.update_zone_shares(), affects_zones: true }
     }
 
     /// Whether every node is in some zone.

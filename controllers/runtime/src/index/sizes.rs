@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use foldhash::HashMap;
+
 use super::Index;
 use super::slice_set::SliceSet;
 use crate::cache::{AddressType, Hinting, Ports, Service, Traffic};
@@ -41,15 +43,12 @@ fn count_by_traffic(service: &Service, by_traffic: &mut [usize; Traffic::ALL.len
 
 /// The minimum number of slices for the endpoints of a set. Each IP family needs at least one, even if it has no endpoints.
 fn desired_slices(set: &SliceSet, max: usize) -> usize {
-    let mut groups: Vec<(AddressType, &Ports, usize)> = Vec::new();
+    let mut groups: HashMap<(AddressType, &Ports), usize> = HashMap::default();
     for slice in set.slices() {
-        match groups.iter_mut().find(|(family, ports, _)| *family == slice.family && **ports == slice.ports) {
-            Some(group) => group.2 += slice.endpoints.len(),
-            None => groups.push((slice.family, &slice.ports, slice.endpoints.len())),
-        }
+        *groups.entry((slice.family, &slice.ports)).or_default() += slice.endpoints.len();
     }
     let mut by_family: BTreeMap<AddressType, usize> = BTreeMap::new();
-    for (family, _, endpoints) in groups {
+    for ((family, _), endpoints) in groups {
         *by_family.entry(family).or_default() += endpoints.div_ceil(max.max(1));
     }
     by_family.values().map(|slices| (*slices).max(1)).sum()

@@ -2,6 +2,7 @@
 //!
 //! Each watch event updates the index. The index is rebuilt from scratch only if a pod is in several slices of the same IP family.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -98,21 +99,9 @@ impl SliceSet {
     /// Returns the positions of the slices that have endpoints of these pods. Returns `None` if any pod is in several slices, in which case
     /// the caller has to check all slices.
     #[must_use]
-    pub fn holding<'a>(&self, pods: impl Iterator<Item = &'a Text>) -> Option<Vec<usize>> {
-        if self.has_duplicates {
-            return None;
-        }
-        let mut positions: Vec<usize> = Vec::new();
-        for pod in pods {
-            for index in &self.by_pod {
-                if let Some(position) = index.get(pod).map(|p| *p as usize)
-                    && !positions.contains(&position)
-                {
-                    positions.push(position);
-                }
-            }
-        }
-        Some(positions)
+    pub fn holding<'a>(&self, pods: impl Iterator<Item = &'a Text>) -> Option<BTreeSet<usize>> {
+        let positions = pods.flat_map(|pod| self.by_pod.iter().filter_map(move |index| index.get(pod)));
+        (!self.has_duplicates).then(|| positions.map(|position| *position as usize).collect())
     }
 
     /// Whether an endpoint of the pod is in some slice.

@@ -13,6 +13,7 @@ mod objects;
 mod published;
 mod script;
 mod trial;
+mod zones;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

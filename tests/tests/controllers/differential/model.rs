@@ -56,6 +56,8 @@ pub(super) enum Write {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SliceEdit {
     AddAddress,
+    /// Overwrites the lowest ready address, and keeps the rest of its endpoint.
+    ChangeAddress,
     Delete,
     /// Upstream is stuck after this until it restarts (row C14).
     TakeOver,

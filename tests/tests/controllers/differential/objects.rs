@@ -12,6 +12,8 @@ use crate::order::elements;
 const OWN_IP: &str = "198.51.100.9";
 /// The address that the user adds to the controller's slice.
 const ADDED_IP: &str = "198.51.100.8";
+/// The address with which the user overwrites that of a pod.
+const CHANGED_IP: &str = "198.51.100.10";
 
 /// A namespace with the Service `web`, its pods and two Nodes of its own.
 pub(super) struct Objects {
@@ -89,6 +91,14 @@ impl Objects {
         let patch = match edit {
             SliceEdit::AddAddress => {
                 json!({"endpoints": elements(&slice["endpoints"]).chain([&added]).collect::<Vec<_>>()})
+            }
+            SliceEdit::ChangeAddress => {
+                let mut endpoints: Vec<_> = elements(&slice["endpoints"]).cloned().collect();
+                let ready = endpoints.iter_mut().filter(|endpoint| endpoint["conditions"]["ready"] != false);
+                if let Some(endpoint) = ready.min_by_key(|endpoint| endpoint["addresses"].to_string()) {
+                    endpoint["addresses"] = json!([CHANGED_IP]);
+                }
+                json!({"endpoints": endpoints})
             }
             SliceEdit::TakeOver => json!({"metadata": {"labels": {MANAGED_BY: "user"}}}),
             SliceEdit::DeleteWithFinalizer => json!({"metadata": {"finalizers": ["example.com/hold"]}}),

@@ -49,7 +49,11 @@ pub(super) fn generated(seed: u64) -> Script {
             Edit::Slice(*[SliceEdit::TakeOver, SliceEdit::DeleteWithFinalizer].choose(&mut rng).unwrap())
         } else if step % 3 == 1 && rng.random_bool(0.3) {
             // Only some steps edit slices, because such a step has to wait a second for upstream's repair.
-            Edit::Slice(*[SliceEdit::AddAddress, SliceEdit::Delete].choose(&mut rng).unwrap())
+            Edit::Slice(
+                *[SliceEdit::AddAddress, SliceEdit::ChangeAddress, SliceEdit::Delete]
+                    .choose(&mut rng)
+                    .unwrap(),
+            )
         } else {
             ordinary_edit(&mut rng)
         }
@@ -124,6 +128,11 @@ pub(super) fn fixed() -> Vec<Script> {
             "repaired-slice",
             plain,
             &[DeleteNodes, add_to_slice, RemoveSelector, DeleteEndpoints, Finish(0)],
+        ),
+        script(
+            "changed-address",
+            plain,
+            &[RemoveSelector, Edit::Slice(SliceEdit::ChangeAddress), Edit::DeletePod(0), write],
         ),
         script("registered-node", plain, &[DeleteNodes, RegisterNode]),
         script("deleted-endpoints", plain, &[RemoveSelector, DeleteEndpoints]),

@@ -131,6 +131,31 @@ fn an_old_address_is_a_leftover_even_if_the_mirror_names_its_pod() {
     }
 }
 
+#[rstest]
+#[case("kube-controller-manager", false)]
+#[case("kubectl-edit", true)]
+fn a_replaced_pod_is_a_leftover_only_in_a_slice_that_a_user_edited(
+    #[case] manager: &str,
+    #[case] is_leftover: bool,
+) {
+    let owned = edited(&[SLICE], &OWNED_SLICE);
+    let mirror = edited(
+        &[&owned],
+        &[
+            "web-1 => web-2",
+            "endpointslice-controller => endpointslicemirroring-controller",
+            "10.1.0.1 => 192.0.2.1",
+            "web-5d-x => other",
+        ],
+    );
+    let managed = format!(
+        "uid: e, => uid: e, managedFields: [{{manager: {manager}, fieldsV1: {{'f:endpoints': {{}}}}}}],"
+    );
+    let objects = [STORED_SERVICE, POD, &edited(&[&owned], &[&managed]), &mirror];
+    let findings = explain_web(&edited(&objects, &["selector: {app: web},  => "])).findings;
+    assert_eq!(format!("{findings:?}").contains("LeftoverEndpoints"), is_leftover, "{findings:#?}");
+}
+
 #[test]
 fn partial_input_is_not_reported_as_a_fault() {
     assert_first(&cluster(SLICE, &[]), "", "");

@@ -34,6 +34,7 @@ use super::related::{Key, ObjectId, Related, selects};
 use super::report::EventSummary;
 use super::wire::{EventWire, HistoryWire};
 use crate::cache::{Interners, Pod, label};
+use crate::endpointslice::authors::SliceAuthors;
 use crate::index::Index;
 use crate::index::endpoints::EndpointsObject;
 use crate::index::slice_set::SliceSet;
@@ -171,6 +172,8 @@ pub struct Snapshot {
     pub(crate) now: i64,
     /// The namespaces in which the input has an Endpoints object, or a slice that the control plane wrote.
     pub(crate) published_in: BTreeSet<String>,
+    /// The managed slices whose endpoints another client wrote last, according to their managed fields.
+    pub(super) edited_slices: BTreeSet<Key>,
     /// Whether the history and Events of Services are kept.
     keeps_service_details: bool,
     has_redacted_pods: bool,
@@ -428,6 +431,10 @@ impl Snapshot {
                 .insert(key.1.clone());
             self.foreign.insert(key, ForeignSlice::new(&wire));
         } else {
+            let authors = SliceAuthors { metadata: partial::metadata(json).unwrap_or_default() };
+            if authors.are_controllers() == Some(false) {
+                self.edited_slices.insert(key.clone());
+            }
             self.published_in.insert(key.0);
         }
         self.index.apply_slice(wire);

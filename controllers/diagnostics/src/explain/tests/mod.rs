@@ -144,7 +144,7 @@ impl Scenario {
     fn with_written_slices(&self) -> (Snapshot, Vec<Value>) {
         let mut snapshot = self.snapshot();
         let service = snapshot.index.service("n", "s").unwrap().clone();
-        let planned = Planned::of_pods(&snapshot.index, &service, self.max_per_slice, true);
+        let planned = Planned::of_pods(&snapshot, &service, self.max_per_slice, true);
         let mut written = Vec::new();
         for (number, write) in planned.plan.writes.iter().enumerate() {
             assert!(matches!(write, SliceWrite::Create(_)));

@@ -29,19 +29,20 @@ pub(super) struct DesiredEndpoints {
     pub(crate) groups: Vec<PortGroup>,
     /// The pods that are skipped because they have no Node, or their Node does not exist.
     pub(crate) without_node: Vec<Text>,
-    /// The index in `groups` for each list of container ports, so that target ports are not resolved again for every pod.
-    resolved: Vec<(Arc<[NamedPort]>, usize)>,
+    /// The index in `groups` for each set of ports.
+    group_by_ports: HashMap<Ports, usize>,
+    /// For each pod that is an endpoint, the index of its group and its index in that group.
+    position_by_pod: HashMap<Text, (usize, usize)>,
 }
 
 /// Endpoints with the same ports. Only such endpoints can share a slice, because a slice has one list of ports.
 ///
 /// A Service has several groups if its pods give a named `targetPort` different numbers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct PortGroup {
     pub(crate) ports: Ports,
     /// An endpoint becomes `None` when an existing slice takes it.
     endpoints: Vec<Option<Endpoint>>,
-    index_by_pod: HashMap<Text, usize>,
 }
 
 impl DesiredEndpoints {
@@ -51,73 +52,71 @@ impl DesiredEndpoints {
             Scope::Pods { changed, .. } => &changed.iter().filter_map(|(_, pod)| *pod).collect(),
         };
         let mut desired = Self::default();
+        let has_named_targets = !target_ports::all_by_number(inputs.service);
+        // The cache interns container ports, so the address of a list identifies it, and target ports are resolved once for each list.
+        let mut resolved: HashMap<Option<*const [NamedPort]>, usize> = HashMap::default();
         for pod in pods {
-            desired.add(inputs, family, pod);
+            let node = pod.node.as_ref().and_then(|name| inputs.nodes.get(name));
+            let node = node.or_else(|| inputs.rules.assumed_node(pod));
+            let verdict = inputs.rules.conditions(pod, node.is_some(), family);
+            if matches!(verdict, Err(LeftOut::TerminalPhase | LeftOut::NoAddress)) {
+                continue;
+            }
+            // As in upstream, a pod that is skipped for another reason still gets a port group. An existing empty slice with that group's
+            // ports is then kept.
+            let group = *resolved
+                .entry(has_named_targets.then(|| Arc::as_ptr(&pod.named_ports)))
+                .or_insert_with(|| desired.group_for(target_ports::resolve(inputs.service, pod)));
+            match verdict {
+                Ok(conditions) => {
+                    let endpoints = &mut desired.groups[group].endpoints;
+                    desired.position_by_pod.insert(Arc::clone(&pod.name), (group, endpoints.len()));
+                    endpoints.push(Some(endpoint(pod, node, inputs.service, family, conditions)));
+                }
+                Err(LeftOut::NoNode | LeftOut::NodeUnknown) => {
+                    desired.without_node.push(Arc::clone(&pod.name))
+                }
+                Err(_) => {}
+            }
         }
         desired
     }
 
-    fn add(&mut self, inputs: &Inputs<'_>, family: AddressType, pod: &Pod) {
-        let node = pod
-            .node
-            .as_ref()
-            .and_then(|name| inputs.nodes.get(name))
-            .or_else(|| inputs.rules.assumed_node(pod));
-        let verdict = inputs.rules.conditions(pod, node.is_some(), family);
-        if matches!(verdict, Err(LeftOut::TerminalPhase | LeftOut::NoAddress)) {
-            return;
-        }
-        // As in upstream, a pod that is skipped for another reason still gets a port group. An existing empty slice with that group's ports
-        // is then kept.
-        let group = self.group_for(inputs.service, pod);
-        match verdict {
-            Ok(conditions) => {
-                group.index_by_pod.insert(Arc::clone(&pod.name), group.endpoints.len());
-                group.endpoints.push(Some(endpoint(pod, node, inputs.service, family, conditions)));
-            }
-            Err(LeftOut::NoNode | LeftOut::NodeUnknown) => self.without_node.push(Arc::clone(&pod.name)),
-            Err(_) => {}
-        }
+    /// Finds or adds the group with these ports, and returns its index.
+    fn group_for(&mut self, ports: Ports) -> usize {
+        *self.group_by_ports.entry(ports).or_insert_with_key(|ports| {
+            self.groups.push(PortGroup { ports: ports.clone(), endpoints: Vec::new() });
+            self.groups.len() - 1
+        })
     }
 
-    /// Finds or adds the group with the pod's target ports.
-    fn group_for(&mut self, service: &Service, pod: &Pod) -> &mut PortGroup {
-        // The cache interns container ports, so equal lists are the same allocation.
-        let resolved = self.resolved.iter().find(|(named_ports, _)| {
-            Arc::ptr_eq(named_ports, &pod.named_ports) || target_ports::all_by_number(service)
-        });
-        if let Some(&(_, index)) = resolved {
-            return &mut self.groups[index];
-        }
-        let ports = target_ports::resolve(service, pod);
-        let index = self.groups.iter().position(|group| group.ports == ports).unwrap_or_else(|| {
-            self.groups.push(PortGroup { ports, ..PortGroup::default() });
-            self.groups.len() - 1
-        });
-        self.resolved.push((Arc::clone(&pod.named_ports), index));
-        &mut self.groups[index]
+    /// The index of the group with these ports.
+    pub(super) fn group_with(&self, ports: &Ports) -> Option<usize> {
+        self.group_by_ports.get(ports).copied()
     }
 
     /// The ports that an existing slice should have. The slice keeps its current ports, unless all of its remaining pods now have other
     /// ports. Returns `None` if the slice is unneeded: none of its pods is still an endpoint, and no port group has its ports.
     pub(super) fn ports_for(&self, ports: &Ports, endpoints: &[Endpoint]) -> Option<&Ports> {
-        let group_of = |pod: &Text| self.groups.iter().find(|group| group.index_by_pod.contains_key(pod));
-        let groups_of_pods = || endpoints.iter().filter_map(Endpoint::pod).filter_map(group_of);
-        let has_same_ports = |group: &&PortGroup| group.ports == *ports;
+        let current = self.group_with(ports);
+        let groups_of_pods =
+            || endpoints.iter().filter_map(|endpoint| Some(self.position_by_pod.get(endpoint.pod()?)?.0));
         let group = groups_of_pods()
-            .find(has_same_ports)
+            .find(|group| Some(*group) == current)
             .or_else(|| groups_of_pods().next())
-            .or_else(|| self.groups.iter().find(has_same_ports))?;
-        Some(&group.ports)
+            .or(current)?;
+        Some(&self.groups[group].ports)
+    }
+
+    /// Takes the desired endpoint of a pod, if it is in this group. A second call returns `None`, so if two slices have the pod, the
+    /// second slice loses it.
+    pub(super) fn take(&mut self, group: usize, pod: &Text) -> Option<Endpoint> {
+        let &(_, index) = self.position_by_pod.get(pod).filter(|position| position.0 == group)?;
+        self.groups[group].endpoints[index].take()
     }
 }
 
 impl PortGroup {
-    /// Takes the desired endpoint of a pod. A second call returns `None`, so if two slices have the pod, the second slice loses it.
-    pub(super) fn take(&mut self, pod: &Text) -> Option<Endpoint> {
-        self.endpoints[*self.index_by_pod.get(pod)?].take()
-    }
-
     /// The endpoints that no existing slice has taken.
     pub(super) fn into_remaining(self) -> impl Iterator<Item = Endpoint> {
         self.endpoints.into_iter().flatten()

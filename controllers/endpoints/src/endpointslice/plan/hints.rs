@@ -84,7 +84,8 @@ struct Allocation {
 }
 
 type Allocations = BTreeMap<Text, Allocation>;
-type CountByZone = BTreeMap<Text, usize>;
+/// The number of ready endpoints that are hinted for each zone.
+pub type CountByZone = BTreeMap<Text, usize>;
 
 /// Sets the hints of all ready endpoints of an IP family, or removes all hints.
 pub(super) fn assign(drafts: &mut [Draft], topology: &Topology) -> HintOutcome {
@@ -106,6 +107,23 @@ pub(super) fn assign(drafts: &mut [Draft], topology: &Topology) -> HintOutcome {
         }
     }
     outcome
+}
+
+pub(super) fn count(drafts: &[Draft]) -> CountByZone {
+    let mut hinted = CountByZone::new();
+    for zone in
+        ready_endpoints(drafts).filter_map(|endpoint| endpoint.hints.as_ref()).flat_map(|hints| &hints.zones)
+    {
+        *hinted.entry(Arc::clone(zone)).or_default() += 1;
+    }
+    hinted
+}
+
+/// Whether there are hints, and they give some zone fewer endpoints than its minimum, or the zones' shares are unknown.
+pub(crate) fn are_overloaded(hinted: &CountByZone, topology: &Topology) -> bool {
+    let total = hinted.values().sum();
+    let Topology::Shares(shares) = topology else { return total > 0 };
+    shares.iter().any(|(zone, share)| hinted.get(zone).copied().unwrap_or(0) < minimum(*share, total))
 }
 
 fn ready_endpoints(drafts: &[Draft]) -> impl Iterator<Item = &Endpoint> {

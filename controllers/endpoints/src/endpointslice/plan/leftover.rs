@@ -8,11 +8,11 @@ use foldhash::HashSet;
 
 use super::SlicePlan;
 use super::writes::with_trigger_time;
-use crate::cache::{Endpoint, Port, Service, Slice, Target};
+use crate::cache::{AddressType, Endpoint, Protocol, Service, Slice, Target};
 use crate::index::Index;
 use crate::keys;
 use crate::requests::slices::SliceWrite;
-use crate::text::Uid;
+use crate::text::{Text, Uid};
 
 /// Removes the pods that the `mirror` of the Service's Endpoints object replaces, and deletes the slices that become empty. Every other
 /// endpoint stays, as with upstream's controller, because it may be the only one that works.
@@ -31,10 +31,11 @@ pub fn without_selector(
     }
     // A pod that the mirror lists with another address stays too, because an Endpoints object usually has only one IP family.
     let pods: HashSet<_> = endpoints_of(mirror).filter_map(Endpoint::pod).collect();
+    let served = served_ports(mirror);
     for (old, mut unmirrored) in unmirrored_pods(service, slices, mirror) {
         unmirrored.retain(|endpoint| endpoint.pod().is_some_and(|pod| !pods.contains(pod)));
         unmirrored.retain(|endpoint| !is_hand_written(index, service, endpoint));
-        if unmirrored.is_empty() || !can_replace(mirror, old) {
+        if unmirrored.is_empty() || !can_replace(&served, old) {
             continue;
         }
         plan.removed += unmirrored.len();
@@ -92,24 +93,26 @@ fn owned<'a>(service: &Service, slices: &'a [Arc<Slice>]) -> impl Iterator<Item 
     slices.iter().filter(|slice| slice.is_owned_by("Service", &service.uid) && !slice.deleting)
 }
 
-/// Whether the mirror has a ready address in the IP family of `old`, for each of its ports. A truncated Endpoints object omits pods that
-/// no one has removed, so its mirror replaces nothing. Endpoints objects also omit the pods of a slice without ports.
-fn can_replace(mirror: &[Arc<Slice>], old: &Slice) -> bool {
-    // Proxies select slices by these labels, and a mirror inherits them from its Endpoints object.
-    let has_same_readers = |slice: &Slice| {
-        [keys::HEADLESS, keys::PROXY_NAME].iter().all(|key| slice.labels.get(key) == old.labels.get(key))
-    };
+/// What a proxy matches a port of a slice by: the IP family, the labels by which it selects slices, and the port's name and protocol.
+type PortIdentity<'a> = (AddressType, [Option<&'a Text>; 2], &'a Text, Protocol);
+
+fn port_identities(slice: &Slice) -> impl Iterator<Item = PortIdentity<'_>> {
+    let labels = [keys::HEADLESS, keys::PROXY_NAME].map(|key| slice.labels.get(key));
+    slice.ports.iter().map(move |port| (slice.family, labels, &port.name, port.protocol))
+}
+
+/// The ports for which the mirror has a ready address. A truncated Endpoints object omits pods that no one has removed, so its mirror
+/// replaces nothing.
+fn served_ports(mirror: &[Arc<Slice>]) -> HashSet<PortIdentity<'_>> {
     let usable = mirror.iter().filter(|slice| {
-        slice.family == old.family
-            && !slice.deleting
-            && has_same_readers(slice)
+        !slice.deleting
             && slice.annotations.get(keys::OVER_CAPACITY).is_none()
             && slice.endpoints.iter().any(Endpoint::is_ready)
     });
-    // Proxies match the port of a slice by its name and protocol.
-    let is_served = |port: &Port| {
-        let mut ports = usable.clone().flat_map(|slice| slice.ports.iter());
-        ports.any(|other| other.name == port.name && other.protocol == port.protocol)
-    };
-    !old.ports.is_empty() && old.ports.iter().all(is_served)
+    usable.flat_map(|slice| port_identities(slice)).collect()
+}
+
+/// Whether the mirror serves each port of `old`. Endpoints objects omit the pods of a slice without ports, so nothing replaces those.
+fn can_replace(served: &HashSet<PortIdentity<'_>>, old: &Slice) -> bool {
+    !old.ports.is_empty() && port_identities(old).all(|port| served.contains(&port))
 }

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 
 use self::desired::DesiredEndpoints;
 use self::draft::Draft;
-use self::hints::HintOutcome;
+use self::hints::{CountByZone, HintOutcome};
 pub use self::leftover::{unmirrored_pods, without_selector};
 use super::inputs::{Inputs, Scope};
 use crate::cache::{AddressType, Slice};
@@ -45,6 +45,8 @@ pub struct SlicePlan {
     pub unready: usize,
     /// The result of `topology-mode: Auto` in each IP family.
     pub hints: SmallVec<[(AddressType, HintOutcome); 2]>,
+    /// The resulting hints of `topology-mode: Auto` in each IP family.
+    pub hinted: Vec<CountByZone>,
     /// The pods that are skipped because they have no Node, or their Node does not exist.
     pub without_node: Vec<Text>,
 }
@@ -70,6 +72,7 @@ pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
 
         if inputs.service.topology_auto {
             plan.hints.push((family, hints::assign(&mut drafts, inputs.topology)));
+            plan.hinted.push(hints::count(&drafts));
         }
 
         plan.writes.extend(writes::from_drafts(inputs, family, drafts));

@@ -35,14 +35,23 @@ pub(super) fn pack(
     plan: &mut SlicePlan,
 ) -> Vec<Draft> {
     let mut drafts = update_existing_slices(inputs, scope, family, &mut desired, plan);
-    for group in desired.groups {
+    let mut drafts_by_group: Vec<Vec<&mut Draft>> = desired.groups.iter().map(|_| Vec::new()).collect();
+    for draft in &mut drafts {
+        if let Some(group) = desired.group_with(&draft.ports) {
+            drafts_by_group[group].push(draft);
+        }
+    }
+    let mut created = Vec::new();
+    for (group, mut existing) in desired.groups.into_iter().zip(drafts_by_group) {
         let ports = group.ports.clone();
         let mut remaining: VecDeque<Endpoint> = group.into_remaining().collect();
         plan.added += remaining.len();
-        keep_reused_addresses(&mut drafts, &ports, &mut remaining);
-        fill_outdated_slices(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
-        fill_other_slices(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
+        keep_reused_addresses(&mut existing, &mut remaining);
+        existing.retain(|draft| !draft.is_deleted());
+        fill_outdated_slices(&mut existing, &mut remaining, inputs.max_per_slice);
+        created.extend(fill_other_slices(&mut existing, &ports, remaining, inputs.max_per_slice));
     }
+    drafts.extend(created);
     drafts
 }
 
@@ -110,13 +119,13 @@ fn update_endpoints(
     plan: &mut SlicePlan,
 ) {
     let has_new_ports = draft.existing.as_ref().is_some_and(|slice| slice.ports != draft.ports);
-    let mut group = desired.groups.iter_mut().find(|group| group.ports == draft.ports);
+    let group = desired.group_with(&draft.ports);
     let stored = Arc::clone(&draft.endpoints);
     let mut has_changed = false;
     // The desired endpoint for each index in scope.
     let mut replacements: Vec<(usize, Option<Endpoint>)> = Vec::new();
     for (index, old) in stored.iter().enumerate().filter(|(_, old)| is_in_scope(old)) {
-        let new = group.as_mut().and_then(|group| group.take(old.pod()?));
+        let new = group.and_then(|group| desired.take(group, old.pod()?));
         match &new {
             Some(new) if new.equals_ignoring_hints(old) && !has_new_ports => {
                 if needs_other_hints(service, old, new) {
@@ -167,14 +176,12 @@ fn count_change(plan: &mut SlicePlan, old: &Endpoint, new: Option<&Endpoint>) {
 }
 
 /// Step 2 begins with the new pods that have the address of a removed one. Each takes the place of its predecessor.
-fn keep_reused_addresses(drafts: &mut [Draft], ports: &Ports, remaining: &mut VecDeque<Endpoint>) {
+fn keep_reused_addresses(drafts: &mut [&mut Draft], remaining: &mut VecDeque<Endpoint>) {
     if remaining.is_empty() {
         return;
     }
     let mut draft_by_address = HashMap::default();
-    for (index, draft) in
-        drafts.iter().enumerate().filter(|(_, draft)| draft.is_outdated && draft.ports == *ports)
-    {
+    for (index, draft) in drafts.iter().enumerate().filter(|(_, draft)| draft.is_outdated) {
         let stored = draft.existing.iter().flat_map(|slice| slice.endpoints.iter());
         draft_by_address.extend(stored.map(|endpoint| (endpoint.addresses.clone(), index)));
     }
@@ -190,33 +197,38 @@ fn keep_reused_addresses(drafts: &mut [Draft], ports: &Ports, remaining: &mut Ve
 }
 
 /// The rest of step 2. The fullest slice is filled first, so that the emptier ones can drain.
-fn fill_outdated_slices(drafts: &mut [Draft], ports: &Ports, remaining: &mut VecDeque<Endpoint>, max: usize) {
-    let mut outdated: Vec<&mut Draft> = with_ports(drafts, ports).filter(|draft| draft.is_outdated).collect();
+fn fill_outdated_slices(drafts: &mut [&mut Draft], remaining: &mut VecDeque<Endpoint>, max: usize) {
+    let mut outdated: Vec<_> = drafts.iter_mut().filter(|draft| draft.is_outdated).collect();
     outdated.sort_by_key(|draft| Reverse(draft.endpoints.len()));
     for draft in outdated {
         fill(draft, remaining, max);
     }
 }
 
-/// Step 3. One create is cheaper than several updates, so the endpoints are never spread over the gaps of several slices.
-fn fill_other_slices(drafts: &mut Vec<Draft>, ports: &Ports, remaining: &mut VecDeque<Endpoint>, max: usize) {
+/// Step 3. One create is cheaper than several updates, so the endpoints are never spread over the gaps of several slices. Returns the new
+/// slices.
+fn fill_other_slices(
+    drafts: &mut [&mut Draft],
+    ports: &Ports,
+    mut remaining: VecDeque<Endpoint>,
+    max: usize,
+) -> Vec<Draft> {
+    let mut created = Vec::new();
     while !remaining.is_empty() {
-        let is_partial_batch = remaining.len() < max;
-        let fullest_with_room = with_ports(drafts, ports)
-            .filter(|draft| is_partial_batch && draft.endpoints.len() + remaining.len() <= max)
+        let candidates = if remaining.len() < max { &mut *drafts } else { &mut [] };
+        let fullest_with_room = candidates
+            .iter_mut()
+            .filter(|draft| draft.endpoints.len() + remaining.len() <= max)
             .min_by_key(|draft| max - draft.endpoints.len());
         if let Some(draft) = fullest_with_room {
-            fill(draft, remaining, max);
+            fill(draft, &mut remaining, max);
         } else {
             let mut draft = Draft::new_slice(ports.clone());
-            fill(&mut draft, remaining, max);
-            drafts.push(draft);
+            fill(&mut draft, &mut remaining, max);
+            created.push(draft);
         }
     }
-}
-
-fn with_ports<'a>(drafts: &'a mut [Draft], ports: &Ports) -> impl Iterator<Item = &'a mut Draft> {
-    drafts.iter_mut().filter(move |draft| !draft.is_deleted() && draft.ports == *ports)
+    created
 }
 
 fn fill(draft: &mut Draft, remaining: &mut VecDeque<Endpoint>, max: usize) {

@@ -138,7 +138,7 @@ impl<'a> EndpointRules<'a> {
         Ok(Conditions { ready: publishes_unready || (serving && !terminating), serving, terminating })
     }
 
-    /// The pod's Node, if the Service assumes that it exists. A deleted Node is assumed until the Service or one of its pods changes.
+    /// The pod's Node, if the Service assumes that it exists. A deleted Node is assumed until upstream would sync the Service.
     #[must_use]
     pub fn assumed_node(&self, pod: &Pod) -> Option<&'a Node> {
         self.namespace?.assumed_node(&self.service.name, pod.node.as_ref()?)

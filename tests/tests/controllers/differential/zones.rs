@@ -1,0 +1,233 @@
+//! Compares both programs while Nodes in zones come and go. The zones' shares of the CPU apply to the whole cluster, so all Services of a
+//! batch share its Nodes and its sequence of edits. After each step, these rules hold for the ready endpoints of each Service:
+//!
+//! * We list every pod that upstream lists.
+//! * We list no other pod, unless its Node has registered again since upstream removed the pod.
+//! * If both list the same pods and upstream gives them hints, so do we.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::{Value, json};
+use service_client::keys::{SERVICE_NAME, TOPOLOGY_MODE, ZONE};
+use service_tests::eventually::eventually;
+use service_tests::faults::seeds::seeds_in;
+use service_tests::servers::api_server::ApiServer;
+use tokio::time::{Instant, sleep};
+
+use super::script::batch_of;
+use super::{CONTROLLERS, Marker, PATIENCE, QUIET_PERIOD, on_both_sides};
+use crate::faults::server;
+use crate::order::elements;
+use crate::readers::Program;
+
+const STEPS: usize = 16;
+/// The first letter is the zone. The last two Nodes do not exist at first.
+const NODES: [&str; 6] = ["a1", "a2", "b1", "b2", "a3", "b3"];
+const CORE: &str = "/api/v1/namespaces/zones";
+
+#[derive(Debug, Clone, Copy)]
+enum Edit {
+    /// Deletes the Node if it exists, and otherwise creates it.
+    ToggleNode(&'static str),
+    ToggleNodeReady(&'static str),
+    /// Adds a pod on this Node to every other Service, beginning with the Service of this index.
+    AddPods(&'static str, usize),
+}
+
+/// The ready pods of each Service, each with its Node and whether it has hints.
+type Published = BTreeMap<String, BTreeMap<String, (String, bool)>>;
+
+struct Cluster {
+    servers: [ApiServer; 2],
+    /// Whether each existing Node is ready.
+    nodes: BTreeMap<&'static str, bool>,
+    services: Vec<String>,
+    pods: usize,
+    /// The pods that only we may list.
+    returned: BTreeSet<String>,
+}
+
+impl Cluster {
+    async fn send(&self, method: &str, path: &str, body: &Value) {
+        for response in on_both_sides(|side| self.servers[side].send(method, path, body)).await {
+            response.unwrap();
+        }
+    }
+
+    async fn add_service(&mut self, name: String, is_auto: bool, nodes: &[&str]) {
+        let service = json!({"metadata": {"name": name, "annotations": is_auto.then(|| json!({TOPOLOGY_MODE: "Auto"}))},
+            "spec": {"selector": {"app": name}, "ports": [{"port": 80}], "trafficDistribution": "PreferClose"}});
+        self.send("POST", &format!("{CORE}/services"), &service).await;
+        for node in nodes {
+            self.add_pod(&name, node).await;
+        }
+        self.services.push(name);
+    }
+
+    async fn add_pod(&mut self, service: &str, node: &str) {
+        self.pods += 1;
+        let (name, ip) =
+            (format!("pod-{}", self.pods), format!("10.2.{}.{}", self.pods / 256, self.pods % 256));
+        let pod = json!({"metadata": {"name": name, "labels": {"app": service}},
+            "spec": {"nodeName": node, "containers": [{"name": "c", "image": "x"}]}});
+        self.send("POST", &format!("{CORE}/pods"), &pod).await;
+        let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],
+            "conditions": [{"type": "Ready", "status": "True"}]}});
+        self.send("PATCH", &format!("{CORE}/pods/{name}/status"), &status).await;
+    }
+
+    async fn apply(&mut self, edit: Edit) {
+        let status = |is_ready| json!({"allocatable": {"cpu": "4"}, "conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }}]});
+        match edit {
+            Edit::ToggleNode(name) if self.nodes.remove(name).is_some() => {
+                self.send("DELETE", &format!("/api/v1/nodes/{name}"), &Value::Null).await;
+            }
+            Edit::ToggleNode(name) => {
+                self.nodes.insert(name, true);
+                let node =
+                    json!({"metadata": {"name": name, "labels": {ZONE: &name[..1]}}, "status": status(true)});
+                self.send("POST", "/api/v1/nodes", &node).await;
+            }
+            Edit::ToggleNodeReady(name) => {
+                let is_ready = !self.nodes[name];
+                self.nodes.insert(name, is_ready);
+                self.send(
+                    "PATCH",
+                    &format!("/api/v1/nodes/{name}/status"),
+                    &json!({"status": status(is_ready)}),
+                )
+                .await;
+            }
+            Edit::AddPods(node, first) => {
+                for service in self.services.clone().iter().skip(first).step_by(2) {
+                    self.add_pod(service, node).await;
+                }
+            }
+        }
+    }
+
+    fn draw(&self, rng: &mut StdRng) -> Edit {
+        let node = *NODES.choose(rng).unwrap();
+        match rng.random_range(0..10) {
+            _ if !self.nodes.contains_key(node) => Edit::ToggleNode(node),
+            0..6 => Edit::ToggleNode(node),
+            6 => Edit::ToggleNodeReady(node),
+            _ => Edit::AddPods(node, rng.random_range(0..2)),
+        }
+    }
+
+    /// Waits until neither program changes a slice any more.
+    async fn settle(&self) -> [Published; 2] {
+        let read = async || on_both_sides(|side| published(&self.servers[side])).await;
+        eventually("controllers that have settled", async || {
+            let before = read().await;
+            sleep(QUIET_PERIOD).await;
+            (read().await == before).then_some(before)
+        })
+        .await
+    }
+
+    /// The pods that only we list, and that may stay so.
+    fn returned_pods(&self, [upstream, ours]: &[Published; 2]) -> BTreeSet<String> {
+        let only_ours = ours.iter().flat_map(|(service, pods)| {
+            pods.iter()
+                .filter(move |(pod, _)| upstream.get(service).is_none_or(|listed| !listed.contains_key(*pod)))
+        });
+        only_ours
+            .filter(|(pod, (node, _))| self.nodes.contains_key(node.as_str()) || self.returned.contains(*pod))
+            .map(|(pod, _)| pod.clone())
+            .collect()
+    }
+
+    fn faults(&self, sides: &[Published; 2]) -> Vec<String> {
+        let (returned, none) = (self.returned_pods(sides), BTreeMap::new());
+        let fault = |service: &String| {
+            let [upstream, ours] = sides.each_ref().map(|side| side.get(service).unwrap_or(&none));
+            let has_same_pods = upstream.keys().eq(ours.keys().filter(|pod| !returned.contains(*pod)));
+            let lacks_hints = upstream.len() == ours.len()
+                && upstream.values().zip(ours.values()).any(|(upstream, ours)| upstream.1 && !ours.1);
+            (!has_same_pods || lacks_hints)
+                .then(|| format!("{service}: upstream lists {upstream:?}, and we list {ours:?}"))
+        };
+        self.services.iter().filter_map(fault).collect()
+    }
+}
+
+async fn published(server: &ApiServer) -> Published {
+    let path = "/apis/discovery.k8s.io/v1/namespaces/zones/endpointslices";
+    let slices = server.send("GET", path, &Value::Null).await.unwrap();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let mut published = Published::new();
+    for slice in elements(&slices["items"]) {
+        let ready = elements(&slice["endpoints"]).filter(|endpoint| endpoint["conditions"]["ready"] != false);
+        published.entry(text(&slice["metadata"]["labels"][SERVICE_NAME])).or_default().extend(ready.map(
+            |endpoint| {
+                (
+                    text(&endpoint["targetRef"]["name"]),
+                    (text(&endpoint["nodeName"]), !endpoint["hints"].is_null()),
+                )
+            },
+        ));
+    }
+    published
+}
+
+/// Runs one sequence with a Service for each seed. Every sequence begins with the deletion of a Node that overloads the Service `even`.
+async fn run(batch: u64, seeds: &[u64]) {
+    let servers = on_both_sides(|_| server()).await;
+    let mut marker = Marker::create(&servers).await;
+    let mut cluster =
+        Cluster { servers, nodes: BTreeMap::new(), services: Vec::new(), pods: 0, returned: BTreeSet::new() };
+    cluster.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": "zones"}})).await;
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut processes = [(0, Program::Upstream), (1, Program::Ours)]
+        .map(|(side, program)| program.start(&cluster.servers[side], dirs[side].path(), &[CONTROLLERS]));
+    let first_nodes = &NODES[..4];
+    for node in first_nodes {
+        cluster.apply(Edit::ToggleNode(node)).await;
+    }
+    // Upstream gives no hints to a Service that it syncs before it has counted the Nodes.
+    marker.wait(&cluster.servers).await;
+    cluster.add_service("even".to_owned(), true, first_nodes).await;
+    for seed in seeds {
+        let mut rng = StdRng::seed_from_u64(*seed);
+        let nodes: Vec<_> =
+            (0..rng.random_range(2..10)).map(|_| *first_nodes.choose(&mut rng).unwrap()).collect();
+        cluster.add_service(format!("seed-{seed}"), rng.random_bool(0.85), &nodes).await;
+    }
+    let (mut rng, mut applied) = (StdRng::seed_from_u64(batch), Vec::new());
+    for step in 0..=STEPS {
+        if step > 0 {
+            let edit = if step == 1 { Edit::ToggleNode("a2") } else { cluster.draw(&mut rng) };
+            cluster.apply(edit).await;
+            applied.push(edit);
+        }
+        marker.wait(&cluster.servers).await;
+        let (began, mut sides) = (Instant::now(), cluster.settle().await);
+        while began.elapsed() < PATIENCE && !cluster.faults(&sides).is_empty() {
+            sides = cluster.settle().await;
+        }
+        let faults = cluster.faults(&sides);
+        assert!(faults.is_empty(), "batch {batch}, after {applied:?}:\n  {}", faults.join("\n  "));
+        cluster.returned = cluster.returned_pods(&sides);
+    }
+    for process in &mut processes {
+        process.check_running().unwrap();
+    }
+    println!("{} Services passed {applied:?}", cluster.services.len());
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver and kube-controller-manager"]
+async fn the_pods_of_deleted_nodes_leave_a_service_with_hints_as_with_upstream() {
+    let mut batches = BTreeMap::<u64, Vec<u64>>::new();
+    for seed in seeds_in("EDIT_SEEDS", 12) {
+        batches.entry(batch_of(seed)).or_default().push(seed);
+    }
+    for (batch, seeds) in batches {
+        run(batch, &seeds).await;
+    }
+}
