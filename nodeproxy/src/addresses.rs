@@ -93,7 +93,7 @@ pub(crate) fn local_ranges(except: Option<u32>) -> Result<Vec<IpNet>, SocketErro
     };
     let mut ranges = Vec::new();
     Socket::route()?.request(&message(GET_ROUTE, DUMP, &[0; RTMSG_LENGTH]), |_, route| {
-        ranges.extend(local_range(route))
+        ranges.extend(local_range(route));
     })?;
     Ok(ranges)
 }

@@ -205,7 +205,7 @@ impl FilterChain {
         };
         if self.drops_invalid() {
             batch.add(Kind::NewRule, CREATE | APPEND, |body| {
-                push_rule(body, name, &[Match::state(INVALID)], Target::Drop)
+                push_rule(body, name, &[Match::state(INVALID)], Target::Drop);
             });
         }
         for matches in rules {

@@ -393,6 +393,9 @@ async fn a_firewall_in_the_input_hook_fails_a_takeover_check() {
         iptables -A KUBE-FIREWALL ! -s 127.0.0.0/8 -d 127.0.0.0/8 -j DROP");
     let _upstream = start_kube_proxy(&node).await;
     assert_eq!(failed_checks(&node).await, [""; 0]);
+    for name in ["iptables-legacy-save", "iptables-legacy-restore"] {
+        std::os::unix::fs::symlink("/sbin/xtables-legacy-multi", node.dir.path().join(name)).unwrap();
+    }
     let native = |rule: &str| {
         format!(
             "echo 'table inet own {{ chain zone {{ {rule}; }}; chain in {{ type filter hook input priority 0; jump zone; }}; }}' | nft -f -"
@@ -403,10 +406,7 @@ async fn a_firewall_in_the_input_hook_fails_a_takeover_check() {
             "ip6tables -N zone; ip6tables -A zone -s 2001:db8::2 -j REJECT; ip6tables -A INPUT -i to-outside -j zone",
             "ip6tables -F zone",
         ),
-        (
-            "xtables-legacy-multi iptables -A INPUT -p udp -j DROP; for s in save restore; do ln -s xtables-legacy-multi /sbin/iptables-legacy-$s; done",
-            "xtables-legacy-multi iptables -F INPUT",
-        ),
+        ("xtables-legacy-multi iptables -A INPUT -p udp -j DROP", "xtables-legacy-multi iptables -F INPUT"),
         (&native("tcp dport 30078 reject"), "nft delete table inet own"),
         (&native("tcp dport vmap { 30078 : drop }"), "nft delete table inet own"),
     ] {

@@ -1,4 +1,4 @@
-//! Tests the proxy's upgrade from release 0.4.0, and the rollback. Both move the NAT rules between nftables chains of different priorities.
+//! Tests the proxy's upgrade and rollback. A change of the mode stands for an upgrade that moves the NAT rules to other priorities.
 
 use std::{sync::mpsc, time::Duration};
 
@@ -44,8 +44,8 @@ async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
     assert_eq!(from_client(NODE_PORT).is_some(), is_node_port_reachable, "{rules}");
 }
 
-/// `SCM_OLD_BINARY` names the binary of release 0.4.0. If it is unset, the test uses the current build in mode `nftables`, because that
-/// mode still has the same chains as 0.4.0.
+/// `SCM_OLD_BINARY` names the binary of a release to upgrade from, in mode `iptables`. If it is unset, the test upgrades from the current
+/// build in mode `nftables`, whose NAT chains have other priorities.
 #[rstest]
 #[case::same_layout("shared", "shared")]
 #[case::other_layout("shared", "kube-proxy")]
@@ -62,7 +62,10 @@ async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &st
     let run = async |(binary, mode, layout): (&str, &str, &str), is_new: bool| {
         let mut proxy = node.spawn(binary, &format!("proxy --proxy-mode={mode} --rule-layout={layout}"));
         until_logged(&mut proxy, SERVING).await;
-        until("the chains have changed", || has_early_chains() == is_new).await;
+        // The chains of another release depend on its version.
+        if binary == BINARY {
+            until("the chains have changed", || has_early_chains() == is_new).await;
+        }
         // Simulate another program's transaction. The proxy must still recognize its own recreated chains afterwards. If it took them for
         // kube-proxy's chains, it would log a warning.
         sh("nft 'add table ip other; delete table ip other'");
