@@ -37,6 +37,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
+use service_api::address::parse_lenient;
 use service_api::service::spec_of;
 
 pub use crate::pools::Withheld;
@@ -95,7 +96,10 @@ impl Exclusion {
 #[derive(Debug, Default)]
 struct Claim {
     addresses: Vec<IpAddr>,
+    /// The requested addresses, followed by `external`.
     requested: Vec<IpAddr>,
+    /// The addresses in `spec.externalIPs`.
+    external: Vec<IpAddr>,
     sharing: Sharing,
 }
 
@@ -166,9 +170,11 @@ impl LoadBalancers {
     pub fn set_service(&mut self, service: &Service, addresses: &[IpAddr], now: Seconds) -> bool {
         let mut requested = Request::of(service).map(|request| request.addresses).unwrap_or_default();
         // External IPs count as requested, because two Services with the same address and port would take each other's traffic.
-        let external = spec_of(service).external_ips.iter().flatten();
-        requested.extend(external.filter_map(|text| text.parse::<IpAddr>().ok()));
-        let claim = Claim { addresses: addresses.to_vec(), requested, sharing: Sharing::of(service) };
+        let external: Vec<_> =
+            spec_of(service).external_ips.iter().flatten().filter_map(|text| parse_lenient(text)).collect();
+        requested.extend(&external);
+        let claim =
+            Claim { addresses: addresses.to_vec(), requested, external, sharing: Sharing::of(service) };
         self.set_claim(&spec::key(service), claim, now)
     }
 
@@ -226,8 +232,16 @@ impl LoadBalancers {
         self.holders.get(&address)
     }
 
-    /// The other Services whose plans depend on the given Service. They hold or request one of its addresses, or have the same value
-    /// in the `allow-shared-ip` annotation.
+    /// The Services that list an address in `spec.externalIPs`.
+    pub fn external_users(&self, address: IpAddr) -> impl Iterator<Item = &ServiceKey> {
+        let lists_address = move |key: &&ServiceKey| {
+            self.claims.get(*key).is_some_and(|claim| claim.external.contains(&address))
+        };
+        self.requesters.get(&address).filter(lists_address)
+    }
+
+    /// The other Services that depend on the given Service. They hold or request one of its addresses, hold one of its external IPs, or
+    /// have the same value in the `allow-shared-ip` annotation.
     pub fn neighbours(&self, key: &ServiceKey) -> BTreeSet<ServiceKey> {
         let Some(claim) = self.claims.get(key) else { return BTreeSet::new() };
         let by_address = claim
@@ -235,6 +249,7 @@ impl LoadBalancers {
             .iter()
             .flat_map(|address| self.holders.get(address).chain(self.requesters.get(address)));
         let by_key = claim.sharing.key.iter().flat_map(|sharing_key| self.by_sharing_key.get(sharing_key));
-        by_address.chain(by_key).filter(|other| *other != key).cloned().collect()
+        let by_external_ip = claim.external.iter().flat_map(|address| self.holders.get(address));
+        by_address.chain(by_external_ip).chain(by_key).filter(|other| *other != key).cloned().collect()
     }
 }

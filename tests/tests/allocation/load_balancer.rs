@@ -285,6 +285,34 @@ async fn sharing_conflicts_and_other_controllers_are_reported() {
     controller.stop().await.unwrap();
 }
 
+#[tokio::test]
+async fn an_address_in_the_external_ips_of_another_service_gets_a_warning() {
+    let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
+    add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.4"]})).await;
+    let external = |addresses: &[&str]| json!({"type": "ClusterIP", "allocateLoadBalancerNodePorts": null, "externalIPs": addresses});
+    create(&server, "external", external(&["192.0.2.1", "192.0.2.2"])).await;
+    let controller = start(server, &[]).await;
+    let server = &controller.server;
+    for (name, fields, address) in [
+        ("own", json!({"loadBalancerIP": "192.0.2.4", "externalIPs": ["192.0.2.4"]}), "192.0.2.4"),
+        ("first", json!({}), "192.0.2.3"),
+        ("requested", json!({"loadBalancerIP": "192.0.2.1"}), "192.0.2.1"),
+        ("last", json!({}), "192.0.2.2"),
+    ] {
+        create(server, name, fields).await;
+        until_summary(server, name, &format!("{address} Assigned")).await;
+    }
+    create(server, "later", external(&["192.0.2.3"])).await;
+    for (name, other) in [("requested", "external"), ("last", "external"), ("first", "later")] {
+        let message = until_event(server, EVENTS, name, "ExternalIPConflict").await;
+        assert!(message.contains(&format!("/{other},")), "{message}");
+    }
+    let path = format!("{EVENTS}?fieldSelector=reason=ExternalIPConflict,type=Warning");
+    let events = server.send("GET", &path, &Value::Null).await.unwrap();
+    assert_eq!(array_items(&events["items"]).count(), 3, "{events}");
+    controller.stop().await.unwrap();
+}
+
 /// Sets a Service's `ANNOUNCED_CONDITION`, as the announcer on a node would after it tried to announce the address.
 async fn set_announced_condition(server: &ApiServer, name: &str, reason: &str) {
     let path = format!("{SERVICES}/{name}");

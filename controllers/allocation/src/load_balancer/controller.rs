@@ -104,10 +104,11 @@ impl Reconciler for ServiceReconciler {
                 return Ok(None);
             }
         }
-        if let Some((reason, message)) = decision.warning {
-            attempt.warn(ObjectEvent::warning(service.as_ref(), reason, message.clone()), message);
-        } else if let Some((reason, message)) = decision.event {
+        if let Some((reason, message)) = decision.event.filter(|_| decision.warnings.is_empty()) {
             attempt.emit(ObjectEvent::normal(service.as_ref(), reason, message));
+        }
+        for (reason, message) in decision.warnings {
+            attempt.warn(ObjectEvent::warning(service.as_ref(), reason, message.clone()), message);
         }
         Ok(decision.recheck_at.map(|at| Duration::from_secs((at - now.as_second()).max(1).unsigned_abs())))
     }

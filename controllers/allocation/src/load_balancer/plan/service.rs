@@ -8,14 +8,15 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
-use service_allocators::Family;
 use service_allocators::load_balancer::{
     ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, Labels, LoadBalancers, POOL_RECORDS, PoolKind,
     announced_addresses, condition, explain_single_family, has_request, ingress, recorded_pools,
     virtual_addresses,
 };
 use service_allocators::pools::Seconds;
+use service_allocators::{Family, ServiceKey};
 use service_api::service::spec_of;
 
 use super::ownership::Ownership;
@@ -24,6 +25,7 @@ use crate::allocation::{DesiredCondition, RESERVATION_UNUSED, with_condition};
 /// The reason of the condition when nothing is wrong.
 pub(crate) const ASSIGNED: &str = "Assigned";
 pub(crate) const OTHER_CONTROLLER: &str = "OtherController";
+const EXTERNAL_IP_CONFLICT: &str = "ExternalIPConflict";
 /// The reason of the announcers' condition until they have reported on a new address.
 const NEW_ADDRESS: &str = "NewAddress";
 
@@ -33,8 +35,8 @@ pub(crate) struct Decision {
     pub(crate) patch: Option<Value>,
     /// The reason and message of our condition, if they are new.
     pub(crate) event: Option<(&'static str, String)>,
-    /// The reason and message of the Service's problem, whether or not it is new.
-    pub(crate) warning: Option<(&'static str, String)>,
+    /// The reason and message of each of the Service's problems, whether or not it is new.
+    pub(crate) warnings: Vec<(&'static str, String)>,
     /// The addresses that are ours once the patch is stored. `None` means that our addresses do not change.
     pub(crate) addresses: Option<Vec<IpAddr>>,
     /// Whether the Service would take an address that became free.
@@ -90,7 +92,7 @@ pub(crate) fn decide(
             && ownership.addresses.is_empty()
             && rival.is_none()
         {
-            return Decision { warning: Some((OTHER_CONTROLLER, message)), ..Decision::default() };
+            return Decision { warnings: vec![(OTHER_CONTROLLER, message)], ..Decision::default() };
         }
         let decision =
             condition_decision(service, !is_foreign && !stored.is_empty(), (OTHER_CONTROLLER, message), now);
@@ -133,9 +135,12 @@ pub(crate) fn decide(
     };
     let mut decision = condition_decision(service, !addresses.is_empty(), condition, now);
     let missed = allocator.missed_reservations(service, &addresses);
-    if decision.warning.is_none() && !missed.is_empty() {
-        decision.warning = Some((RESERVATION_UNUSED, missed.join(". ")));
+    if decision.warnings.is_empty() && !missed.is_empty() {
+        decision.warnings.push((RESERVATION_UNUSED, missed.join(". ")));
     }
+    decision
+        .warnings
+        .extend(addresses.iter().filter_map(|address| external_ip_warning(allocator, service, *address)));
     if addresses != stored || takes_over {
         let mut entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
         entries.extend(host_names.iter().filter(|_| !takes_over).map(|entry| json!(entry)));
@@ -161,6 +166,21 @@ pub(crate) fn decide(
     let expiry = allocator.next_expiry(now_seconds).filter(|_| assignment.is_waiting);
     let recheck_at = expiry.into_iter().chain(rival.map(super::ownership::Rival::reported_until)).min();
     Decision { addresses: Some(addresses), is_waiting: assignment.is_waiting, recheck_at, ..decision }
+}
+
+/// Returns a warning if another Service lists one of this Service's addresses in `spec.externalIPs`.
+fn external_ip_warning(
+    allocator: &LoadBalancers,
+    service: &Service,
+    address: IpAddr,
+) -> Option<(&'static str, String)> {
+    let key = ServiceKey::new(service.namespace().unwrap_or_default(), service.name_any());
+    let other = allocator.external_users(address).find(|other| **other != key)?;
+    let message = format!(
+        "{address} is also in spec.externalIPs of Service {other}, so only one of the Services gets the traffic of a port that both \
+         have; remove the address there, or request another address"
+    );
+    Some((EXTERNAL_IP_CONFLICT, message))
 }
 
 /// Extends the patch that gives a Service a new address. The announcers' condition is removed, because it does not apply to that address.
@@ -196,12 +216,12 @@ fn condition_decision(
     let is_unchanged = condition(service, ASSIGNED_CONDITION)
         .is_some_and(|old| old.reason == reason && old.message == message);
     let event = (!is_unchanged).then(|| (reason, message.clone()));
-    let warning = (reason != ASSIGNED).then(|| (reason, message.clone()));
+    let warnings = Vec::from_iter((reason != ASSIGNED).then(|| (reason, message.clone())));
     let condition =
         DesiredCondition { kind: ASSIGNED_CONDITION, is_true, reason: reason.to_owned(), message };
     let updated = with_condition(conditions(service), condition, None, now);
     let patch = (updated != conditions(service)).then(|| json!({"status": {"conditions": updated}}));
-    Decision { patch, event, warning, ..Decision::default() }
+    Decision { patch, event, warnings, ..Decision::default() }
 }
 
 fn conditions(service: &Service) -> &[Condition] {
