@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use serde_json::{Value, json};
 use service_client::keys;
-use service_controllers_health::annotation::HEALTH_CHECK;
+use service_controllers_health::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
 use service_tests::eventually::eventually;
 use service_tests::require;
 use service_tests::servers::account::Account;
@@ -399,9 +399,13 @@ async fn any_certificate_passes_and_a_tls_failure_is_named(server: &ApiServer) {
         eventually("the TLS server", listens).await;
     }
     let mut manifest = slice(server, "tls", HTTPS_CHECK, &[71, 72, 73, 74, 75]);
+    // The endpoints begin as if they had failed earlier, so only a passing probe makes them ready.
+    let mut originals = json!({});
     for endpoint in manifest["endpoints"].as_array_mut().unwrap() {
-        endpoint["conditions"] = json!({"ready": false});
+        endpoint["conditions"] = json!({"ready": false, "serving": false});
+        originals[endpoint["addresses"][0].as_str().unwrap()] = json!({});
     }
+    manifest["metadata"]["annotations"][ORIGINAL_CONDITIONS] = json!(originals.to_string());
     server.apply(&manifest).await.unwrap();
     until_readiness(server, "tls", "++++-").await;
     let is_named = |list: &Value| list.to_string().contains("192.0.2.75:8080 (TLS handshake failed)");

@@ -18,7 +18,7 @@ use service_tests::servers::api_server::ApiServer;
 use tokio::time::{Instant, sleep};
 
 use super::script::batch_of;
-use super::{CONTROLLERS, Marker, PATIENCE, QUIET_PERIOD, on_both_sides};
+use super::{CONTROLLERS, Marker, PATIENCE, QUIET_PERIOD, REPAIR_DELAY, on_both_sides};
 use crate::faults::server;
 use crate::order::elements;
 use crate::readers::Program;
@@ -60,10 +60,10 @@ impl Cluster {
     async fn add_service(&mut self, name: String, is_auto: bool, nodes: &[&str]) {
         let service = json!({"metadata": {"name": name, "annotations": is_auto.then(|| json!({TOPOLOGY_MODE: "Auto"}))},
             "spec": {"selector": {"app": name}, "ports": [{"port": 80}], "trafficDistribution": "PreferClose"}});
-        self.send("POST", &format!("{CORE}/services"), &service).await;
         for node in nodes {
             self.add_pod(&name, node).await;
         }
+        self.send("POST", &format!("{CORE}/services"), &service).await;
         self.services.push(name);
     }
 
@@ -206,6 +206,8 @@ async fn run(batch: u64, seeds: &[u64]) {
             applied.push(edit);
         }
         marker.wait(&cluster.servers).await;
+        // Upstream may sync a Service again a second after a write, and would then see the next step's deletion.
+        sleep(REPAIR_DELAY).await;
         let (began, mut sides) = (Instant::now(), cluster.settle().await);
         while began.elapsed() < PATIENCE && !cluster.faults(&sides).is_empty() {
             sides = cluster.settle().await;
