@@ -87,9 +87,9 @@ impl Bands {
         self.band_of(value).filter(|_| !self.lower().is_empty())
     }
 
-    /// The values at which a band starts or ends.
-    pub(crate) fn boundaries(self) -> [Key; 3] {
-        [self.first, self.first_upper, self.end]
+    /// The values of each band.
+    pub(crate) fn spans(self) -> [(Range<Key>, Band); 2] {
+        [(self.lower(), Band::Lower), (self.upper(), Band::Upper)]
     }
 }
 

@@ -35,6 +35,15 @@ pub(crate) enum Mode {
     NotReady,
 }
 
+/// Where ranges overlap, the first of these modes applies. `None` stands for values that no Service may have.
+const PRECEDENCE: [Option<Mode>; 5] = [
+    None,
+    Some(Mode::StaticOnly),
+    Some(Mode::Dynamic(Band::Lower)),
+    Some(Mode::Dynamic(Band::Upper)),
+    Some(Mode::NotReady),
+];
+
 #[derive(Debug, Clone)]
 struct Segment {
     first: Key,
@@ -86,6 +95,21 @@ impl Segments {
             .map(|segment| (segment.first, segment.end(), &segment.set))
     }
 
+    /// The segments of both bands that have a value in `values`, in ascending order. Each item is the band and an item of
+    /// [`Self::in_band`].
+    pub(crate) fn overlapping(
+        &self,
+        values: Range<Key>,
+    ) -> impl Iterator<Item = (Band, (Key, Key, &FreeSet))> {
+        let skipped = self.segments.partition_point(|segment| segment.end() <= values.start);
+        let overlapping =
+            self.segments[skipped..].iter().take_while(move |segment| segment.first < values.end);
+        overlapping.filter_map(|segment| match segment.mode {
+            Mode::Dynamic(band) => Some((band, (segment.first, segment.end(), &segment.set))),
+            Mode::StaticOnly | Mode::NotReady => None,
+        })
+    }
+
     /// How `value` may be allocated, or `None` if it is in no segment.
     pub(crate) fn mode(&self, value: Key) -> Option<Mode> {
         self.find(value).map(|(index, _)| self.segments[index].mode)
@@ -133,20 +157,25 @@ impl Segments {
         [self.count(bands.lower()), self.count(bands.upper())]
     }
 
-    /// Splits the values at `boundaries`, after a range has changed. Allocated values stay allocated.
+    /// Splits the values at both ends of each of `spans`, after the ranges have changed. Allocated values stay allocated.
     ///
-    /// `mode_at` is called with the first value of each part, and returns `None` if that part should not become a segment.
-    pub(crate) fn rebuild(
-        &mut self,
-        boundaries: impl Iterator<Item = Key>,
-        mode_at: impl Fn(Key) -> Option<Mode>,
-    ) {
-        let boundaries: BTreeSet<Key> = boundaries.collect();
+    /// Where spans overlap, [`PRECEDENCE`] decides. Values whose mode is `None` do not become a segment.
+    pub(crate) fn rebuild(&mut self, spans: impl Iterator<Item = (Range<Key>, Option<Mode>)>) {
+        let mut edges: Vec<(Key, usize, isize)> = Vec::new();
+        for (span, mode) in spans {
+            let rank = PRECEDENCE.iter().take_while(|other| **other != mode).count();
+            edges.extend([(span.start, rank, 1), (span.end, rank, -1)]);
+        }
+        edges.sort_unstable_by_key(|(key, ..)| *key);
         let mut previous: BTreeMap<(Key, Key), Segment> =
             self.segments.drain(..).map(|segment| ((segment.first, segment.end()), segment)).collect();
 
-        for (&first, &end) in boundaries.iter().zip(boundaries.iter().skip(1)) {
-            let Some(mode) = mode_at(first) else { continue };
+        // The number of spans of each mode that contain the current value.
+        let mut open = [0; PRECEDENCE.len()];
+        for (&(first, rank, change), &(end, ..)) in edges.iter().zip(edges.iter().skip(1)) {
+            open[rank] += change;
+            let mode = open.iter().position(|count| *count > 0).and_then(|rank| PRECEDENCE[rank]);
+            let Some(mode) = mode.filter(|_| first < end) else { continue };
             let set = match previous.remove(&(first, end)) {
                 Some(unchanged) => unchanged.set,
                 // A segment is part of a range, and even an IPv6 /64 has fewer than 2^64 usable addresses.

@@ -1,8 +1,5 @@
-# `kubectl apply -k manifests/webhook-strict`: the webhook, with Services rejected while it is down.
+# The same as manifests/webhook, which fails closed.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../webhook
-patches:
-  - path: strict.yaml
-    target: {group: admissionregistration.k8s.io, name: service-control-plane}

@@ -1,3 +1,4 @@
+# If the webhook runs outside kube-system, OWN_NAMESPACE becomes its namespace; see own-namespace.yaml.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -7,8 +8,8 @@ webhooks:
     admissionReviewVersions: [v1]
     clientConfig:
       service: {namespace: kube-system, name: service-webhook, path: /mutate}
-    # While the webhook is down, kube-apiserver ignores pools. ../webhook-strict rejects requests instead.
-    failurePolicy: Ignore
+    # While the webhook is down, kube-apiserver would ignore the pools, so it rejects the request instead.
+    failurePolicy: Fail
     matchPolicy: Equivalent
     reinvocationPolicy: IfNeeded
     sideEffects: NoneOnDryRun
@@ -16,14 +17,50 @@ webhooks:
     timeoutSeconds: 8
     rules:
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE], scope: Namespaced}
-    # System Services and changes of metadata never wait for an unreachable webhook.
+    namespaceSelector:
+      matchExpressions:
+        - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, "OWN_NAMESPACE"]}
     matchConditions:
-      - name: not-a-system-service
+      - name: not-the-api-server
+        expression: "!(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')"
+      # Requests that allocate nothing succeed while the webhook is down: headless and ExternalName Services, and changes of
+      # metadata or a selector. The status condition marks a request in which the webhook may have values to withdraw.
+      - name: may-allocate
         expression: >-
-          request.namespace != 'kube-system' &&
-          !(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')
-      - name: spec-changes
-        expression: oldObject == null || object.spec != oldObject.spec
+          (has(object.status.conditions) && object.status.conditions.exists(c, c.type == 'service-control-plane.io/Chosen')) ||
+          (object.spec.type != 'ExternalName' &&
+          !(object.spec.type == 'ClusterIP' && has(object.spec.clusterIP) && object.spec.clusterIP == 'None') &&
+          (oldObject == null ||
+          ['type', 'clusterIP', 'clusterIPs', 'ipFamilies', 'ipFamilyPolicy', 'ports', 'externalTrafficPolicy',
+          'healthCheckNodePort', 'allocateLoadBalancerNodePorts'].exists(field,
+          field in object.spec && !(field in oldObject.spec && object.spec[field] == oldObject.spec[field]))))
+  # The webhook may need system Services to start, so they must not need the webhook. It chooses their values while it is up.
+  - name: system.service-control-plane.io
+    admissionReviewVersions: [v1]
+    clientConfig:
+      service: {namespace: kube-system, name: service-webhook, path: /mutate}
+    failurePolicy: Ignore
+    matchPolicy: Equivalent
+    reinvocationPolicy: IfNeeded
+    sideEffects: NoneOnDryRun
+    timeoutSeconds: 1
+    rules:
+      - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE], scope: Namespaced}
+    namespaceSelector:
+      matchExpressions:
+        - {key: kubernetes.io/metadata.name, operator: In, values: [kube-system, "OWN_NAMESPACE"]}
+    matchConditions:
+      - name: not-the-api-server
+        expression: "!(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')"
+      - name: may-allocate
+        expression: >-
+          (has(object.status.conditions) && object.status.conditions.exists(c, c.type == 'service-control-plane.io/Chosen')) ||
+          (object.spec.type != 'ExternalName' &&
+          !(object.spec.type == 'ClusterIP' && has(object.spec.clusterIP) && object.spec.clusterIP == 'None') &&
+          (oldObject == null ||
+          ['type', 'clusterIP', 'clusterIPs', 'ipFamilies', 'ipFamilyPolicy', 'ports', 'externalTrafficPolicy',
+          'healthCheckNodePort', 'allocateLoadBalancerNodePorts'].exists(field,
+          field in object.spec && !(field in oldObject.spec && object.spec[field] == oldObject.spec[field]))))
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
@@ -34,20 +71,28 @@ webhooks:
     admissionReviewVersions: [v1]
     clientConfig:
       service: {namespace: kube-system, name: service-webhook, path: /validate}
-    failurePolicy: Ignore
+    failurePolicy: Fail
     matchPolicy: Equivalent
     sideEffects: NoneOnDryRun
     timeoutSeconds: 2
     rules:
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE], scope: Namespaced}
+    namespaceSelector:
+      matchExpressions:
+        - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, "OWN_NAMESPACE"]}
     matchConditions:
-      - name: not-a-system-service
+      - name: not-the-api-server
+        expression: "!(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')"
+      - name: may-allocate
         expression: >-
-          request.namespace != 'kube-system' &&
-          !(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')
-      - name: spec-changes
-        expression: oldObject == null || object.spec != oldObject.spec
-  # Warns when new labels move a Service out of its pool. It fails open in the strict installation too.
+          (has(object.status.conditions) && object.status.conditions.exists(c, c.type == 'service-control-plane.io/Chosen')) ||
+          (object.spec.type != 'ExternalName' &&
+          !(object.spec.type == 'ClusterIP' && has(object.spec.clusterIP) && object.spec.clusterIP == 'None') &&
+          (oldObject == null ||
+          ['type', 'clusterIP', 'clusterIPs', 'ipFamilies', 'ipFamilyPolicy', 'ports', 'externalTrafficPolicy',
+          'healthCheckNodePort', 'allocateLoadBalancerNodePorts'].exists(field,
+          field in object.spec && !(field in oldObject.spec && object.spec[field] == oldObject.spec[field]))))
+  # Warns when new labels move a Service out of its pool.
   - name: labels.service-control-plane.io
     admissionReviewVersions: [v1]
     clientConfig:
@@ -58,11 +103,12 @@ webhooks:
     timeoutSeconds: 1
     rules:
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE], scope: Namespaced}
+    namespaceSelector:
+      matchExpressions:
+        - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, "OWN_NAMESPACE"]}
     matchConditions:
-      - name: not-a-system-service
-        expression: >-
-          request.namespace != 'kube-system' &&
-          !(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')
+      - name: not-the-api-server
+        expression: "!(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')"
       - name: labels-change
         expression: >-
           (has(object.metadata.labels) ? object.metadata.labels : {}) !=

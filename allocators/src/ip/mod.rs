@@ -18,10 +18,9 @@ use rand::Rng;
 
 use crate::bands::Band;
 use crate::error::AddressError;
-use crate::free::FreeSet;
 use crate::prefix::{Family, PrefixError, ServicePrefix};
-use crate::value::Key;
-use space::AddressSpace;
+use crate::segments::Segments;
+use space::{AddressSpace, Update};
 
 /// Whether addresses are allocated from a ServiceCIDR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,27 +87,48 @@ impl AddressLedger {
     /// A CIDR that is not a valid range is skipped and returned as the error. The other CIDRs are still used.
     pub fn set_range(&mut self, name: &str, cidrs: &[IpNet], state: RangeState) -> Result<(), PrefixError> {
         let checked = cidrs.iter().map(|net| ServicePrefix::new(*net));
-        let prefixes: Vec<ServicePrefix> = checked.clone().filter_map(Result::ok).collect();
-        self.v4.set_ranges(name, &prefixes, state);
-        self.v6.set_ranges(name, &prefixes, state);
+        self.update(&[Update { name, prefixes: checked.clone().filter_map(Result::ok).collect(), state }]);
         first_error(checked)
     }
 
-    /// Calls [`Self::set_range`] with the name, the CIDRs and the state of a ServiceCIDR object.
+    /// Like [`Self::set_range`], with the name, the CIDRs and the state of a ServiceCIDR object.
     pub fn set_service_cidr(&mut self, cidr: &ServiceCIDR) -> Result<(), PrefixError> {
-        let name = cidr.metadata.name.as_deref().unwrap_or_default();
-        let texts = cidr.spec.as_ref().and_then(|s| s.cidrs.as_deref()).unwrap_or_default();
-        let parsed =
-            texts.iter().map(|text| text.parse::<IpNet>().map_err(|_| PrefixError::Malformed(text.clone())));
-        let nets: Vec<IpNet> = parsed.clone().filter_map(Result::ok).collect();
-        self.set_range(name, &nets, RangeState::of(cidr))?;
-        first_error(parsed)
+        self.set_service_cidrs([cidr]).pop().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// Adds or replaces several ServiceCIDRs, at about the cost of one. Returns the name and the first error of each object that has an
+    /// invalid CIDR. The other CIDRs are still used.
+    pub fn set_service_cidrs<'a>(
+        &mut self,
+        cidrs: impl IntoIterator<Item = &'a ServiceCIDR>,
+    ) -> Vec<(&'a str, PrefixError)> {
+        let (mut updates, mut errors) = (Vec::new(), Vec::new());
+        for cidr in cidrs {
+            let name = cidr.metadata.name.as_deref().unwrap_or_default();
+            let texts = cidr.spec.as_ref().and_then(|s| s.cidrs.as_deref()).unwrap_or_default();
+            let parsed = texts.iter().map(|text| text.parse::<ServicePrefix>());
+            let prefixes = parsed.clone().filter_map(Result::ok).collect();
+            updates.push(Update { name, prefixes, state: RangeState::of(cidr) });
+            errors.extend(first_error(parsed).err().map(|error| (name, error)));
+        }
+        self.update(&updates);
+        errors
     }
 
     /// Removes the ServiceCIDR `name`. Its addresses stay allocated until they are removed.
     pub fn remove_range(&mut self, name: &str) {
-        self.v4.set_ranges(name, &[], RangeState::Deleting);
-        self.v6.set_ranges(name, &[], RangeState::Deleting);
+        self.update(&[Update { name, prefixes: Vec::new(), state: RangeState::Deleting }]);
+    }
+
+    fn update(&mut self, updates: &[Update<'_>]) {
+        self.v4.set_ranges(updates);
+        self.v6.set_ranges(updates);
+    }
+
+    /// The distinct CIDRs that cover `address`, largest first, each with whether a ready ServiceCIDR has it. A CIDR also covers its
+    /// network and broadcast addresses.
+    pub fn covering(&self, address: IpAddr) -> impl Iterator<Item = (ServicePrefix, bool)> + '_ {
+        self.space(Family::of(address)).covering(address)
     }
 
     /// Whether any ServiceCIDR, in whatever state, has a range of this family.
@@ -170,10 +190,9 @@ impl AddressLedger {
         self.space(Family::of(address)).range_of(address)
     }
 
-    /// The disjoint segments that make up `band` in all ready ranges. Each item has the segment's first address and exclusive end, both
-    /// as numbers, and the offsets of its allocated addresses.
-    pub(crate) fn segments(&self, family: Family, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
-        self.space(family).segments().in_band(band)
+    /// The disjoint segments that make up the ranges of `family`.
+    pub(crate) fn segments(&self, family: Family) -> &Segments {
+        self.space(family).segments()
     }
 
     /// Allocates `address`, even outside the ranges. Returns whether it was free.

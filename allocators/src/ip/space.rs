@@ -4,8 +4,10 @@
 //! chooses among them. The lower *band* is the first part of a range, which automatic allocation uses last, and the upper band is the rest.
 //! A *key* is an address as a number. [`Mode::Dynamic`] marks the addresses that may be chosen automatically.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use rand::Rng;
 
 use super::{RangeState, RangeUsage};
@@ -22,18 +24,23 @@ pub(super) struct ServiceRange {
     pub(super) name: String,
     pub(super) prefix: ServicePrefix,
     pub(super) state: RangeState,
-    /// The usable addresses.
-    bands: Bands,
+}
+
+/// The new content of a ServiceCIDR.
+pub(super) struct Update<'a> {
+    pub(super) name: &'a str,
+    pub(super) prefixes: Vec<ServicePrefix>,
+    pub(super) state: RangeState,
+}
+
+/// The usable addresses of a range.
+fn bands_of(prefix: ServicePrefix) -> Bands {
+    // The first usable address is the one after the network address.
+    let first = address_key(prefix.base()).wrapping_add(1);
+    Bands::new(first, prefix.usable(), address_band(prefix.size()))
 }
 
 impl ServiceRange {
-    fn new(name: &str, prefix: ServicePrefix, state: RangeState) -> Self {
-        // The first usable address is the one after the network address.
-        let first = address_key(prefix.base()).wrapping_add(1);
-        let bands = Bands::new(first, prefix.usable(), address_band(prefix.size()));
-        Self { name: name.to_owned(), prefix, state, bands }
-    }
-
     pub(super) fn is_ready(&self) -> bool {
         self.state == RangeState::Ready
     }
@@ -45,12 +52,22 @@ pub(super) struct AddressSpace {
     family: Family,
     /// In the order in which they were added.
     ranges: Vec<ServiceRange>,
+    /// The distinct CIDRs of `ranges`, each with whether a ready ServiceCIDR has it.
+    distinct: BTreeMap<ServicePrefix, bool>,
+    /// The prefix lengths of those CIDRs.
+    prefix_lengths: BTreeSet<u8>,
     segments: Segments,
 }
 
 impl AddressSpace {
     pub(super) fn new(family: Family) -> Self {
-        Self { family, ranges: Vec::new(), segments: Segments::default() }
+        Self {
+            family,
+            ranges: Vec::new(),
+            distinct: BTreeMap::new(),
+            prefix_lengths: BTreeSet::new(),
+            segments: Segments::default(),
+        }
     }
 
     pub(super) fn ranges(&self) -> &[ServiceRange] {
@@ -61,26 +78,50 @@ impl AddressSpace {
         &self.segments
     }
 
-    /// Replaces the ranges of the ServiceCIDR `name` with the entries of `prefixes` that belong to this IP family.
-    pub(super) fn set_ranges(&mut self, name: &str, prefixes: &[ServicePrefix], state: RangeState) {
-        let count = self.ranges.len();
-        self.ranges.retain(|range| range.name != name || prefixes.contains(&range.prefix));
-        let mut changed = self.ranges.len() != count;
-
-        for &prefix in prefixes.iter().filter(|prefix| prefix.family() == self.family) {
-            let existing = self.ranges.iter_mut().find(|range| range.name == name && range.prefix == prefix);
-            match existing {
-                Some(range) if range.state == state => continue,
-                Some(range) => range.state = state,
-                None => self.ranges.push(ServiceRange::new(name, prefix, state)),
+    /// Replaces the ranges of these ServiceCIDRs with their prefixes of this IP family. If a name is repeated, its last update applies.
+    pub(super) fn set_ranges(&mut self, updates: &[Update<'_>]) {
+        let latest: BTreeMap<&str, &Update<'_>> =
+            updates.iter().map(|update| (update.name, update)).collect();
+        let (mut present, mut changed) = (BTreeSet::new(), false);
+        self.ranges.retain_mut(|range| {
+            let Some(update) = latest.get(&*range.name) else { return true };
+            let stays = update.prefixes.contains(&range.prefix);
+            changed |= !stays || range.state != update.state;
+            range.state = update.state;
+            present.insert((update.name, range.prefix));
+            stays
+        });
+        for Update { name, prefixes, state } in updates.iter().map(|update| latest[update.name]) {
+            for &prefix in prefixes {
+                if prefix.family() == self.family && present.insert((*name, prefix)) {
+                    self.ranges.push(ServiceRange { name: (*name).to_owned(), prefix, state: *state });
+                    changed = true;
+                }
             }
-            changed = true;
         }
-
         if changed {
-            let boundaries = self.ranges.iter().flat_map(|range| range.bands.boundaries());
-            self.segments.rebuild(boundaries, |key| mode_at(&self.ranges, key));
+            self.rebuild();
         }
+    }
+
+    fn rebuild(&mut self) {
+        self.distinct.clear();
+        for range in &self.ranges {
+            *self.distinct.entry(range.prefix).or_default() |= range.is_ready();
+        }
+        self.prefix_lengths = self.distinct.keys().map(|prefix| prefix.net().prefix_len()).collect();
+        self.segments.rebuild(self.distinct.iter().flat_map(|(&prefix, &is_ready)| {
+            let mode = move |band| if is_ready { Mode::Dynamic(band) } else { Mode::NotReady };
+            bands_of(prefix).spans().map(|(span, band)| (span, Some(mode(band))))
+        }));
+    }
+
+    /// See [`super::AddressLedger::covering`].
+    pub(super) fn covering(&self, address: IpAddr) -> impl Iterator<Item = (ServicePrefix, bool)> + '_ {
+        self.prefix_lengths.iter().filter_map(move |length| {
+            let prefix = ServicePrefix::new(IpNet::new(address, *length).ok()?.trunc()).ok()?;
+            Some((prefix, *self.distinct.get(&prefix)?))
+        })
     }
 
     pub(super) fn choose(&self, rng: &mut impl Rng) -> Option<IpAddr> {
@@ -94,24 +135,13 @@ impl AddressSpace {
         }
         // The address may be the network or broadcast address of a range. The error names that range only if the family has several
         // distinct CIDRs.
-        if self.has_several_cidrs()
-            && let Some(prefix) = self.smallest_ready_range(address)
+        if self.distinct.len() > 1
+            && let Some((prefix, _)) = self.covering(address).filter(|(_, is_ready)| *is_ready).last()
             && let (Some(first), Some(last)) = (prefix.first(), prefix.last())
         {
             return Err(AddressError::NotUsable { prefix, first, last });
         }
         Err(AddressError::MismatchedNetwork)
-    }
-
-    fn has_several_cidrs(&self) -> bool {
-        self.ranges.windows(2).any(|pair| pair[0].prefix != pair[1].prefix)
-    }
-
-    /// The smallest ready range whose CIDR covers `address`.
-    fn smallest_ready_range(&self, address: IpAddr) -> Option<ServicePrefix> {
-        self.ready_prefixes()
-            .filter(|prefix| prefix.covers(address))
-            .max_by_key(|prefix| prefix.net().prefix_len())
     }
 
     /// The CIDRs of the ready ranges, in the order in which they were added.
@@ -132,11 +162,11 @@ impl AddressSpace {
     /// See [`super::AddressLedger::range_of`].
     pub(super) fn range_of(&self, address: IpAddr) -> Option<(ServicePrefix, Option<Band>)> {
         let key = address_key(address);
-        let containing = self.ranges.iter().filter(|range| range.bands.all().contains(&key));
-        let range = containing.min_by_key(|range| {
-            (!range.is_ready(), range.bands.upper().contains(&key), range.prefix.size())
+        let containing = self.covering(address).filter(|(prefix, _)| prefix.offset(address).is_some());
+        let (prefix, _) = containing.min_by_key(|&(prefix, is_ready)| {
+            (!is_ready, bands_of(prefix).upper().contains(&key), prefix.size())
         })?;
-        Some((range.prefix, range.bands.reported_band(key)))
+        Some((prefix, bands_of(prefix).reported_band(key)))
     }
 
     /// All allocated addresses, starting with the addresses inside the ranges.
@@ -158,24 +188,20 @@ impl AddressSpace {
 
     /// The numbers of allocated and free addresses in `range`.
     pub(super) fn count(&self, range: &ServiceRange) -> (u64, u64) {
-        self.segments.count(range.bands.all())
+        self.segments.count(bands_of(range.prefix).all())
     }
 
     /// The `(allocated, free)` address counts of the range `prefix`: first for its lower band, and then for its upper band.
     pub(super) fn count_by_band(&self, prefix: ServicePrefix) -> Option<[(u64, u64); 2]> {
-        let range = self.ranges.iter().find(|range| range.prefix == prefix)?;
-        Some(self.segments.count_by_band(range.bands))
+        self.distinct.contains_key(&prefix).then(|| self.segments.count_by_band(bands_of(prefix)))
     }
 
     /// The usage of each distinct CIDR. Several ServiceCIDRs may have the same CIDR.
     pub(super) fn usage(&self) -> impl Iterator<Item = RangeUsage> + '_ {
-        self.ranges.iter().enumerate().filter_map(|(index, range)| {
-            if self.ranges[..index].iter().any(|earlier| earlier.prefix == range.prefix) {
-                return None;
-            }
-            let ready = self.ready_prefixes().any(|prefix| prefix == range.prefix);
+        let mut seen = BTreeSet::new();
+        self.ranges.iter().filter(move |range| seen.insert(range.prefix)).map(|range| {
             let (allocated, available) = self.count(range);
-            Some(RangeUsage { prefix: range.prefix, ready, allocated, available })
+            RangeUsage { prefix: range.prefix, ready: self.distinct[&range.prefix], allocated, available }
         })
     }
 
@@ -184,21 +210,4 @@ impl AddressSpace {
             + self.ranges.capacity() * size_of::<ServiceRange>()
             + self.ranges.iter().map(|range| range.name.capacity()).sum::<usize>()
     }
-}
-
-/// How the address with this key may be allocated, or `None` if no range has it as a usable address.
-///
-/// If ready ranges overlap, an address can be in the lower band of one range and in the upper band of another. It then counts as a
-/// lower-band address, so that automatic allocation still uses it last.
-fn mode_at(ranges: &[ServiceRange], key: Key) -> Option<Mode> {
-    let mut mode = None;
-    for range in ranges {
-        match range.bands.band_of(key) {
-            Some(Band::Lower) if range.is_ready() => return Some(Mode::Dynamic(Band::Lower)),
-            Some(Band::Upper) if range.is_ready() => mode = Some(Mode::Dynamic(Band::Upper)),
-            Some(_) => mode = mode.or(Some(Mode::NotReady)),
-            None => {}
-        }
-    }
-    mode
 }

@@ -6,7 +6,7 @@
 //! After a value is released, its ServicePool may keep it for a while for the Service that last had it. This period is called the
 //! *cool-down*.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
@@ -18,8 +18,8 @@ use crate::families::ClusterFamilies;
 use crate::ip::references::AddressReferences;
 use crate::plan::Allocations;
 use crate::pools::{PoolFault, Pools, PortUse, Release, Seconds, Value, have_same_rules};
-use crate::port::PortLedger;
 use crate::port::references::PortReferences;
+use crate::port::{NodePortRange, PortLedger};
 use crate::prefix::PrefixError;
 use crate::service_key::ServiceKey;
 
@@ -63,6 +63,8 @@ pub struct AllocationTracker {
     pub pools: Pools,
     /// The objects from which `pools` is built, by name.
     pool_objects: BTreeMap<String, crds::ServicePool>,
+    /// The faults that [`Self::new_faults`] has returned, and that still existed at its last call.
+    known_faults: HashSet<PoolFault>,
     address_references: AddressReferences,
     port_references: PortReferences,
 }
@@ -74,6 +76,7 @@ impl AllocationTracker {
             ledger: Allocations::new(families, ports),
             pools: Pools::default(),
             pool_objects: BTreeMap::new(),
+            known_faults: HashSet::new(),
             address_references: AddressReferences::default(),
             port_references: PortReferences::default(),
         }
@@ -223,12 +226,27 @@ impl AllocationTracker {
     /// Adds or updates a NodePortRange. Returns false if its ports are invalid, in which case the range is treated as deleted. No ports are
     /// allocated from a range that is being deleted.
     pub fn set_port_range(&mut self, range: &crds::NodePortRange) -> bool {
-        let name = range.metadata.name.as_deref().unwrap_or_default();
-        let valid = self.ledger.ports.set_range_object(range);
-        if !valid || range.metadata.deletion_timestamp.is_some() {
-            self.remove_port_range(name);
+        self.set_port_ranges([range]).is_empty()
+    }
+
+    /// Like [`Self::set_port_range`], for a list of ranges at about the cost of one. Returns the names of the invalid ranges.
+    pub fn set_port_ranges<'a>(
+        &mut self,
+        ranges: impl IntoIterator<Item = &'a crds::NodePortRange>,
+    ) -> Vec<&'a str> {
+        let (mut usable, mut invalid) = (Vec::new(), Vec::new());
+        for range in ranges {
+            let name = range.metadata.name.as_deref().unwrap_or_default();
+            let is_valid = NodePortRange::of_object(range).is_some();
+            invalid.extend((!is_valid).then_some(name));
+            if is_valid && range.metadata.deletion_timestamp.is_none() {
+                usable.push(range);
+            } else {
+                self.remove_port_range(name);
+            }
         }
-        valid
+        self.ledger.ports.set_range_objects(usable);
+        invalid
     }
 
     /// Removes the NodePortRange of this name.
@@ -238,14 +256,36 @@ impl AllocationTracker {
 
     /// Adds or updates a ServicePool. Returns the configuration errors of all pools, or an empty slice if this pool's rules are unchanged.
     pub fn set_pool(&mut self, pool: &crds::ServicePool) -> &[PoolFault] {
-        let name = pool.metadata.name.clone().unwrap_or_default();
-        let rules_changed = self.pool_objects.get(&name).is_none_or(|cached| !have_same_rules(cached, pool));
-        if rules_changed {
-            self.pool_objects.insert(name, pool.clone());
-            self.rebuild_pools();
+        self.set_pools(std::slice::from_ref(pool))
+    }
+
+    /// Like [`Self::set_pool`], for a list of pools, which is built only once.
+    pub fn set_pools(&mut self, pools: &[crds::ServicePool]) -> &[PoolFault] {
+        let mut changed = Vec::new();
+        for pool in pools {
+            let name = pool.metadata.name.clone().unwrap_or_default();
+            if self.pool_objects.get(&name).is_none_or(|cached| !have_same_rules(cached, pool)) {
+                self.pool_objects.insert(name, pool.clone());
+                changed.push(pool);
+            }
         }
-        self.pools.restore(pool, &self.ledger);
-        if rules_changed { self.pools.faults() } else { &[] }
+        match changed[..] {
+            [] => {}
+            [pool] if self.pools.try_add(pool, &self.ledger) => {}
+            _ => self.rebuild_pools(),
+        }
+        for pool in pools {
+            self.pools.restore(pool, &self.ledger);
+        }
+        if changed.is_empty() { &[] } else { self.pools.faults() }
+    }
+
+    /// The configuration errors of pools that have appeared since the last call, so that a caller can log each once.
+    pub fn new_faults(&mut self) -> Vec<PoolFault> {
+        let known = std::mem::take(&mut self.known_faults);
+        let is_new =
+            |fault: &&PoolFault| self.known_faults.insert((*fault).clone()) && !known.contains(*fault);
+        self.pools.faults().iter().filter(is_new).cloned().collect()
     }
 
     /// Removes the ServicePool of this name. Returns the configuration errors of the remaining pools.

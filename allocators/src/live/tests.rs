@@ -135,3 +135,51 @@ fn set_port_range_treats_an_invalid_range_as_deleted() {
     tracker.remove_cidr("kubernetes");
     assert!(!tracker.ledger.addresses.has_ranges(Family::V4));
 }
+
+fn team_pool(team: u8, priority: i32, first_port: u16) -> crds::ServicePool {
+    let pool = json!({"metadata": {"name": format!("team-{team}")}, "spec": {
+        "priority": priority, "coolDownSeconds": 60, "addresses": [format!("10.96.0.{}/28", 16 * team)],
+        "nodePorts": [{"firstPort": first_port, "lastPort": first_port}],
+        "namespaceSelector": {"matchExpressions": [{"key": "team", "operator": "In", "values": ["all", format!("t{team}")]}]}}});
+    serde_json::from_value(pool).unwrap()
+}
+
+#[test]
+fn pools_that_arrive_singly_equal_a_list() {
+    let pools =
+        [team_pool(2, 0, 30002), team_pool(3, 5, 30003), team_pool(1, 0, 30001), team_pool(4, 0, 30001)];
+    let (mut singly, mut listed) = (tracker(), tracker());
+    for tracker in [&mut singly, &mut listed] {
+        tracker.set_address("10.96.0.20", 0);
+    }
+    for count in 1..=pools.len() {
+        singly.set_pool(&pools[count - 1]);
+        let mut listed = listed.clone();
+        listed.set_pools(&pools[..count]);
+        let state = |tracker: &AllocationTracker| {
+            let pools = &tracker.pools;
+            let name_of = |id| pools.names().find(|(other, _)| Some(*other) == id).map(|(_, name)| name);
+            let members = ["all", "t1", "none"].map(|team| {
+                let labels = BTreeMap::from([("team".to_owned(), team.to_owned())]);
+                name_of(pools.membership(&BTreeMap::new(), &labels).pool(crate::pools::Kind::V4))
+            });
+            let usage: Vec<_> = pools.usage(&tracker.ledger).collect();
+            format!("{members:?} {usage:?} {:?} {:?}", pools.faults(), pools.keeper_of(Value::Port(30001)))
+        };
+        assert_eq!(state(&singly), state(&listed));
+    }
+}
+
+#[test]
+fn new_faults_returns_a_fault_once_for_each_time_that_it_appears() {
+    let mut tracker = tracker();
+    let mut faulty_after = |pool| {
+        tracker.set_pool(&pool);
+        tracker.new_faults().into_iter().map(|fault| fault.pool).collect::<String>()
+    };
+    assert_eq!(faulty_after(team_pool(1, 0, 30001)), "");
+    assert_eq!(faulty_after(team_pool(2, 0, 30001)), "team-2");
+    assert_eq!(faulty_after(team_pool(3, 0, 30003)), "");
+    assert_eq!(faulty_after(team_pool(2, 0, 30002)), "");
+    assert_eq!(faulty_after(team_pool(2, 0, 30001)), "team-2");
+}

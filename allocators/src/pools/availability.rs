@@ -8,7 +8,7 @@ use std::fmt;
 use k8s_openapi::jiff::Timestamp;
 
 use super::segments::Ranges as _;
-use super::{Band, Key, Kind, MAX_NAMED_POOLS, PoolId, Pools, Seconds, Value, entries_of_kind};
+use super::{Band, Key, Kind, MAX_NAMED_POOLS, PoolId, Pools, Seconds, Value};
 use crate::plan::Allocations;
 
 /// The values of one kind that no Service holds, but that a new Service cannot get.
@@ -125,8 +125,7 @@ impl Pools {
         now: Seconds,
     ) -> BTreeMap<Kind, Availability> {
         let Some(id) = self.id_of(name) else { return BTreeMap::new() };
-        Kind::ALL
-            .into_iter()
+        self.reported_kinds(id, allocations)
             .filter_map(|kind| Some((kind, self.availability_of(id, kind, allocations, now)?)))
             .collect()
     }
@@ -139,16 +138,15 @@ impl Pools {
         now: Seconds,
     ) -> Option<Availability> {
         let parts = self.parts.get(&kind)?;
-        let segments = allocations.all_segments(kind);
-        let bands = parts.usage(id, &segments)?;
+        let bands = parts.usage(id, allocations)?;
         let mut free = bands.map(|(_, unallocated)| unallocated);
         let mut restrictions = self.restrictions(id, kind, now);
         restrictions.retain(|key, _| {
-            segments.iter().any(|(start, end, _)| (*start..*end).contains(key))
+            allocations.segments_of(kind).overlapping(*key..key + 1).next().is_some()
                 && Value::from_key(kind, *key).is_some_and(|value| !allocations.contains(value))
         });
         for key in restrictions.keys() {
-            let band = usize::from(parts.band_of(*key) == Some(Band::Upper));
+            let band = usize::from(parts.band_of(*key, allocations) == Some(Band::Upper));
             free[band] = free[band].saturating_sub(1);
         }
         Some(Availability {
@@ -191,8 +189,9 @@ impl Pools {
             let restriction = restrictions.entry(key).or_insert(Restriction { is_reserved, until, pool });
             restriction.until = restriction.until.zip(until).map(|(a, b)| a.max(b));
         };
-        for (key, all) in
-            entries_of_kind(&self.reserved, kind).filter(|(key, _)| self.pool_at(kind, *key) == Some(id))
+        let parts = self.parts.get(&kind).into_iter().flat_map(|parts| parts.extents(id));
+        for (&(_, key), all) in
+            parts.flat_map(|(first, end, _)| self.reserved.range((kind, first)..(kind, end)))
         {
             for reserved in all.iter().filter(|reserved| !reserved.has_expired(now)) {
                 add(key, true, reserved.until, reserved.pool);

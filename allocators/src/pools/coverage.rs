@@ -1,7 +1,10 @@
 //! Checks that the ranges and reservations of each pool lie within the cluster's ranges.
 
-use super::{Kind, PoolFault, Pools, Reserved, Value, entries_of_kind};
+use super::define::PoolRange;
+use super::segments::family_of;
+use super::{Kind, PoolFault, PoolId, Pools, Reserved, Value};
 use crate::plan::Allocations;
+use crate::prefix;
 use crate::service_key::ServiceKey;
 
 /// Whether a value is in a range from which it can be allocated.
@@ -21,26 +24,37 @@ pub(super) fn unusable_reservation_message(value: Value, owner: &ServiceKey) -> 
 impl Pools {
     /// Finds the pool ranges and reservations that lie outside the cluster's usable ranges, and returns a configuration error for each.
     pub fn outside(&self, allocations: &Allocations) -> Vec<PoolFault> {
+        self.ids().flat_map(|id| self.faults_outside(id, allocations)).collect()
+    }
+
+    /// Like [`Self::outside`], for the pool of this name.
+    pub fn outside_of(&self, name: &str, allocations: &Allocations) -> Vec<PoolFault> {
+        self.id_of(name).map(|id| self.faults_outside(id, allocations)).unwrap_or_default()
+    }
+
+    fn faults_outside(&self, id: PoolId, allocations: &Allocations) -> Vec<PoolFault> {
         // Without any ServiceCIDR the address ranges are unknown, not empty.
         let has_known_ranges = |kind| kind == Kind::Port || allocations.addresses.usage().next().is_some();
-        let mut faults = Vec::new();
-        for pool in &self.definitions {
-            for range in pool.ranges.iter().filter(|range| has_known_ranges(range.kind)) {
-                if !range.is_covered_by(allocations) {
-                    let text = format!("{} is in no {}", range.text, range.covering_kind());
-                    faults.push(PoolFault { pool: pool.name.clone(), text });
-                }
-            }
-        }
-        for kind in Kind::ALL.into_iter().filter(|kind| has_known_ranges(*kind)) {
-            faults.extend(self.uncovered_reservations(kind, allocations).map(|(value, reserved)| {
-                PoolFault {
-                    pool: self.name(reserved.pool).to_owned(),
-                    text: unusable_reservation_message(value, &reserved.owner),
-                }
-            }));
-        }
-        faults
+        let ranges = (self.definition(id).ranges.iter())
+            .filter(|range| has_known_ranges(range.kind) && !range.is_covered_by(allocations))
+            .map(|range| format!("{} is in no {}", range.text, range.covering_kind()));
+        let reservations = (Kind::ALL.into_iter().filter(|kind| has_known_ranges(*kind)))
+            .flat_map(|kind| self.uncovered_reservations(id, kind, allocations))
+            .map(|(value, owner)| unusable_reservation_message(value, owner));
+        ranges.chain(reservations).map(|text| PoolFault { pool: self.name(id).to_owned(), text }).collect()
+    }
+
+    /// The kinds of value for which the usage of a pool is reported. A `/0` stands for nothing if the cluster has only the other IP
+    /// family, so its kind is left out.
+    pub(super) fn reported_kinds(&self, id: PoolId, allocations: &Allocations) -> impl Iterator<Item = Kind> {
+        Kind::ALL.into_iter().filter(move |kind| {
+            let (addresses, family) = (&allocations.addresses, family_of(*kind));
+            let is_missing = *kind != Kind::Port
+                && !addresses.has_ranges(family)
+                && addresses.has_ranges(prefix::other(family));
+            let mut ranges = self.definition(id).ranges.iter().filter(|range| range.kind == *kind);
+            !(is_missing && ranges.all(PoolRange::is_everything))
+        })
     }
 
     /// Describes the pool ranges and reservations that lie outside the ranges of `allocations`. Only values of `kind` are considered. The
@@ -56,21 +70,32 @@ impl Pools {
                 }
             }
         }
-        for (value, Reserved { pool, owner, .. }) in self.uncovered_reservations(kind, allocations) {
-            let pool = self.name(*pool);
-            descriptions.push(format!("{value}, which ServicePool {pool} reserves for Service {owner}"));
+        for (id, pool) in self.names() {
+            for (value, owner) in self.uncovered_reservations(id, kind, allocations) {
+                descriptions.push(format!("{value}, which ServicePool {pool} reserves for Service {owner}"));
+            }
         }
         descriptions
     }
 
+    /// The values that a pool reserves but that are not usable, in ascending order, each with its Service.
     fn uncovered_reservations(
         &self,
+        id: PoolId,
         kind: Kind,
         allocations: &Allocations,
-    ) -> impl Iterator<Item = (Value, &Reserved)> {
-        entries_of_kind(&self.reserved, kind)
-            .flat_map(|(key, all)| all.iter().map(move |reserved| (key, reserved)))
-            .filter_map(move |(key, reserved)| Some((Value::from_key(kind, key)?, reserved)))
+    ) -> Vec<(Value, &ServiceKey)> {
+        let ranges = self.definition(id).ranges.iter().filter(|range| range.kind == kind);
+        let mut found: Vec<_> = ranges
+            .flat_map(|range| self.reserved.range((kind, range.first)..(kind, range.end)))
+            .flat_map(|((_, key), all)| all.iter().map(move |reserved: &Reserved| (*key, reserved)))
+            .filter(|(_, reserved)| reserved.pool == id)
+            .filter_map(|(key, reserved)| Some((Value::from_key(kind, key)?, &reserved.owner)))
             .filter(|(value, _)| !is_usable(*value, allocations))
+            .collect();
+        // The ranges of a pool may overlap each other.
+        found.sort_unstable();
+        found.dedup();
+        found
     }
 }

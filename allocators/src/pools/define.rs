@@ -3,6 +3,7 @@
 //! A value's *key* is a number that identifies it. The lower *band* is the first part of a range, which automatic allocation uses last. The
 //! upper band is the rest.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -12,6 +13,8 @@ use service_api::crds::servicepool::ServicePoolSpec;
 use service_api::crds::{Fallback, ServicePool};
 use service_api::labels::Selector;
 
+use super::members::{RequiredLabel, required_labels};
+use super::segments::{keys_of_cidr, keys_of_ports};
 use super::{Key, Kind, Seconds};
 use crate::bands::{address_band, port_band};
 use crate::plan::Allocations;
@@ -19,7 +22,7 @@ use crate::port::NodePortRange;
 use crate::prefix::{Family, number};
 
 /// An error in the definition of a pool.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PoolFault {
     /// The pool's name.
     pub pool: String,
@@ -34,8 +37,10 @@ pub(super) struct PoolRange {
     pub(super) first: Key,
     /// The exclusive end of the range.
     pub(super) end: Key,
-    /// The first key of the upper band.
+    /// The first key of the upper band, if the range has bands of its own.
     pub(super) upper_start: Key,
+    /// The pool's `lowerBand` for this kind of value.
+    pub(super) lower_size: Option<Key>,
     /// The range as messages show it.
     pub(super) text: String,
     extent: Extent,
@@ -54,11 +59,10 @@ impl PoolRange {
     /// By default, the lower band is as large as the lower band of a ServiceCIDR of the same size.
     fn from_cidr(cidr: IpNet, lower_band: Option<i64>) -> Self {
         let network = number(cidr.network());
-        // The key of an address is its number minus one. So the first key is `network - 1`, and the exclusive end is the number of the
-        // broadcast address. The all-zero address has no such key, and is left out.
-        let (first, end) = (network.saturating_sub(1), number(cidr.broadcast()));
-        let upper_start = match (lower_band, address_band(end.saturating_sub(first))) {
-            (Some(size), _) => first.saturating_add(Key::try_from(size).unwrap_or_default()),
+        let std::ops::Range { start: first, end } = keys_of_cidr(cidr);
+        let lower_size = lower_band.map(|size| Key::try_from(size).unwrap_or_default());
+        let upper_start = match (lower_size, address_band(end.saturating_sub(first))) {
+            (Some(size), _) => first.saturating_add(size),
             (None, 0) => first,
             // Kubernetes counts its lower band from the address after the network address.
             (None, default_size) => network + Key::from(default_size),
@@ -68,6 +72,7 @@ impl PoolRange {
             first,
             end,
             upper_start: upper_start.min(end),
+            lower_size,
             text: cidr.to_string(),
             extent: Extent::Cidr(cidr),
         }
@@ -80,24 +85,33 @@ impl PoolRange {
     }
 
     fn from_ports(ports: NodePortRange, lower_band: Option<i32>) -> Self {
-        let (first, end) = (Key::from(ports.first()), Key::from(ports.last()) + 1);
-        let lower_size = lower_band
-            .map_or_else(|| port_band(ports.size()), |size| u64::try_from(size).unwrap_or_default());
+        let std::ops::Range { start: first, end } = keys_of_ports(ports);
+        let lower_size = lower_band.map(|size| Key::try_from(size).unwrap_or_default());
         Self {
             kind: Kind::Port,
             first,
             end,
-            upper_start: (first + Key::from(lower_size)).min(end),
+            upper_start: (first + lower_size.unwrap_or_else(|| port_band(ports.size()).into())).min(end),
+            lower_size,
             text: ports.to_string(),
             extent: Extent::Ports(ports),
         }
     }
 
-    /// Whether one range of the cluster contains this whole pool range. A ServiceCIDR counts even if it is not ready.
+    /// Whether this is `0.0.0.0/0`, `::/0` or the ports 1 to 65535, which stand for all of the cluster's ranges of their kind.
+    pub(super) fn is_everything(&self) -> bool {
+        match self.extent {
+            Extent::Cidr(cidr) => cidr.prefix_len() == 0,
+            Extent::Ports(ports) => ports == NodePortRange::ALL,
+        }
+    }
+
+    /// Whether the cluster's ranges have all values that this pool range stands for. A ServiceCIDR counts even if it is not ready.
     pub(super) fn is_covered_by(&self, allocations: &Allocations) -> bool {
         match self.extent {
+            _ if self.is_everything() => true,
             Extent::Cidr(cidr) => {
-                allocations.addresses.usage().any(|range| range.prefix.net().contains(&cidr))
+                allocations.addresses.covering(cidr.network()).any(|(prefix, _)| prefix.net().contains(&cidr))
             }
             Extent::Ports(ports) => {
                 let covers =
@@ -126,6 +140,8 @@ pub(super) struct Definition {
     service_selector: Option<Selector>,
     /// Whether the object has a `namespaceSelector`.
     pub(super) selects_namespaces: bool,
+    /// The labels without which the selectors cannot match.
+    pub(super) required_labels: Vec<RequiredLabel>,
     pub(super) ranges: Vec<PoolRange>,
     pub(super) cool_down: Seconds,
     pub(super) fallback: Fallback,
@@ -148,6 +164,7 @@ impl Definition {
             namespace_selector,
             service_selector,
             selects_namespaces: spec.namespace_selector.is_some(),
+            required_labels: required_labels(spec),
             ranges,
             cool_down: if can_have_members { spec.cool_down_seconds } else { 0 },
             fallback: spec.fallback,
@@ -173,6 +190,16 @@ impl Definition {
             && self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(namespace))
     }
 
+    /// Of two pools, the one with the smaller rank takes precedence.
+    pub(super) fn rank(&self) -> (Reverse<i32>, &str) {
+        (Reverse(self.priority), &self.name)
+    }
+
+    /// Whether the spec has the value, even if the value belongs to another pool.
+    pub(super) fn lists(&self, kind: Kind, key: Key) -> bool {
+        self.ranges.iter().any(|range| range.kind == kind && (range.first..range.end).contains(&key))
+    }
+
     /// Whether the pool has values of this kind.
     pub(super) fn has(&self, kind: Kind) -> bool {
         self.ranges.iter().any(|range| range.kind == kind)
@@ -184,7 +211,7 @@ fn parse_ranges(spec: &ServicePoolSpec, errors: &mut Vec<String>) -> Vec<PoolRan
     let mut ranges = Vec::new();
     for text in &spec.addresses {
         match text.parse::<IpNet>() {
-            Ok(cidr) if cidr == cidr.trunc() && (cidr.addr().is_ipv4() || cidr.prefix_len() >= 64) => {
+            Ok(cidr) if cidr == cidr.trunc() && (cidr.addr().is_ipv4() || matches!(cidr.prefix_len(), 0 | 64..)) => {
                 ranges.push(PoolRange::from_cidr(cidr, lower_band.addresses));
             }
             _ => errors
@@ -192,8 +219,7 @@ fn parse_ranges(spec: &ServicePoolSpec, errors: &mut Vec<String>) -> Vec<PoolRan
         }
     }
     for span in &spec.node_ports {
-        let ends = u16::try_from(span.first_port).ok().zip(u16::try_from(span.last_port).ok());
-        match ends.and_then(|(first, last)| NodePortRange::new(first, last)) {
+        match NodePortRange::from_fields(span.first_port, span.last_port) {
             Some(ports) => ranges.push(PoolRange::from_ports(ports, lower_band.node_ports)),
             None => errors.push(format!("{}-{} is not a valid port range", span.first_port, span.last_port)),
         }

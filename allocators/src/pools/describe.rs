@@ -149,7 +149,7 @@ impl Policy<'_> {
         let in_ranges = Origin::in_ranges(self.ledger, value)?;
         let pool = self.pools.reserving_pool(service, value, self.now).or(own_pool);
         if pool.is_some() && pool == self.pools.pool_containing(value) {
-            return Origin::in_pool(self.pools, value);
+            return Origin::in_pool(self.pools, self.ledger, value);
         }
         Some(in_ranges)
     }

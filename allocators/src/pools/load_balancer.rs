@@ -48,7 +48,7 @@ impl Pools {
         for range in &ranges {
             self.parts.entry(range.kind).or_default().add(id, range);
         }
-        self.definitions.push(Definition::without_members(name, ranges, cool_down));
+        self.register(Definition::without_members(name, ranges, cool_down));
         self.reserve(id, reservations);
         id
     }

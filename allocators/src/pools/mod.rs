@@ -18,7 +18,8 @@
 //! | Read ServicePools and find their errors | [`Pools::new`], [`Pools::outside`] | `define`, `reservations`, `tied`, `coverage`, `overlap` |
 //! | Record allocations, releases and holds | [`Pools::mark_allocated`], [`Pools::mark_released`] | `state`, `parts`, `cooling` |
 //! | Choose the values of a Service | [`Chooser`] | `chooser`, `ports`, `share` |
-//! | Check the values that a Service has or requests | [`Policy`] | `policy` |
+//! | Check the values that a Service has or requests | [`Policy`] | `policy`, `members` |
+//! | Make a Service wait for its pool | [`Pools::check_required`] | `required` |
 //! | Describe an allocation for the log | [`Policy::describe`] | `describe`, `field`, `origin` |
 //! | Report how full a pool is | [`Pools::usage`], [`Pools::availability`] | `usage`, `availability`, `users` |
 
@@ -29,12 +30,15 @@ mod coverage;
 mod define;
 mod describe;
 mod field;
+mod holder;
 mod load_balancer;
+mod members;
 mod origin;
 mod overlap;
 mod parts;
 mod policy;
 mod ports;
+mod required;
 mod reservations;
 mod segments;
 mod share;
@@ -49,11 +53,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use service_api::crds::{Fallback, ServicePool};
 
+use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
 use crate::value::Key;
 use cooling::Cooling;
 pub(crate) use cooling::{PortUse, Release};
 use define::Definition;
+use members::SelectorIndex;
 use parts::Parts;
 use policy::Selection;
 use reservations::{DeclaredReservation, Reserved};
@@ -66,10 +72,13 @@ pub use chooser::{Chooser, Hints, Shortage};
 pub use define::PoolFault;
 pub use describe::{Allocated, Reason};
 pub use field::{Field, FieldValue, fields_of, object_name};
+pub use holder::taken_warning;
 pub use origin::{Origin, Scope};
 pub use policy::{Membership, Policy, Violation, is_system_service, values_of};
+pub use required::{REQUIRE_POOL, UnmetRequirement, allocates, required_pool};
 pub use reservations::{UnusedCause, UnusedReservation};
 pub use share::{Share, ShareError};
+pub use state::SCRATCH_NAMESPACE_PREFIX;
 pub use tied::{ReservedPort, have_same_rules};
 pub use usage::{Level, PoolUsage};
 pub use users::PoolUsers;
@@ -84,8 +93,15 @@ pub struct PoolId(usize);
 /// All pools, and the values that they withhold.
 #[derive(Debug, Clone, Default)]
 pub struct Pools {
-    /// The pools in order of precedence. A [`PoolId`] is an index into this list.
+    /// A [`PoolId`] is an index into this list. The next five fields are derived from it.
     definitions: Vec<Definition>,
+    /// The pools in order of precedence.
+    order: Vec<PoolId>,
+    by_name: HashMap<String, PoolId>,
+    selectors: SelectorIndex,
+    selects_namespaces: bool,
+    /// The kinds of value that an exclusive pool or a pool with a cool-down has.
+    withheld_kinds: BTreeSet<Kind>,
     faults: Vec<PoolFault>,
     /// Which pool each value belongs to, and whether it is available.
     parts: BTreeMap<Kind, Parts>,
@@ -123,7 +139,7 @@ impl Pools {
             pools.faults.extend(faults);
             definitions.push((definition, object));
         }
-        definitions.sort_by(|(a, _), (b, _)| b.priority.cmp(&a.priority).then_with(|| a.name.cmp(&b.name)));
+        definitions.sort_by(|(a, _), (b, _)| a.rank().cmp(&b.rank()));
         for (definition, object) in definitions {
             pools.push(definition, object);
         }
@@ -131,15 +147,63 @@ impl Pools {
         pools
     }
 
-    /// Call this once all pools are added.
-    pub(crate) fn find_keepers(&mut self) {
-        let mut ids: Vec<PoolId> = self.ids().filter(|id| self.definition(*id).cool_down > 0).collect();
-        ids.sort_by_key(|id| Reverse(self.definition(*id).cool_down));
-        for id in ids {
-            for range in &self.definitions[id.0].ranges {
-                self.keepers.entry(range.kind).or_default().add(id, range);
+    /// Adds a new pool without rebuilding the others. That is possible if nothing is recorded yet about its values, apart from their
+    /// allocation, or about the Services of its reservations. Otherwise this returns false, and changes nothing.
+    pub(crate) fn try_add(&mut self, object: &ServicePool, allocations: &Allocations) -> bool {
+        let (definition, faults) = Definition::parse(object);
+        let mut owners = (object.spec.reservations.iter())
+            .map(|reservation| ServiceKey::new(&*reservation.namespace, &*reservation.name));
+        let released = self.dormant.iter().map(|(kind, key, _)| (kind, key));
+        if self.id_of(&definition.name).is_some()
+            || definition.ranges.iter().any(|range| self.runs(range).next().is_some())
+            || owners.any(|owner| self.declared.contains_key(&owner))
+            || released.chain(self.holds.keys().copied()).any(|(kind, key)| definition.lists(kind, key))
+        {
+            return false;
+        }
+        let id = PoolId(self.definitions.len());
+        let position = self.order.partition_point(|other| self.definition(*other).rank() < definition.rank());
+        self.faults.extend(faults);
+        self.push(definition, object);
+        self.order[position..].rotate_right(1);
+        self.add_keeper(id);
+        let ports = allocations.ports.held().map(|(port, _)| Value::Port(port));
+        for value in allocations.addresses.iter().map(Value::Address).chain(ports) {
+            if self.lists(id, value) {
+                self.sync_availability(value, allocations);
             }
         }
+        true
+    }
+
+    /// Call this once all pools are added.
+    pub(crate) fn find_keepers(&mut self) {
+        let mut ids = self.order.clone();
+        ids.sort_by_key(|id| Reverse(self.definition(*id).cool_down));
+        for id in ids {
+            self.add_keeper(id);
+        }
+    }
+
+    /// If a pool has a cool-down, makes it the keeper of those of its values that have none yet.
+    fn add_keeper(&mut self, id: PoolId) {
+        let definition = &self.definitions[id.0];
+        for range in definition.ranges.iter().filter(|_| definition.cool_down > 0) {
+            self.keepers.entry(range.kind).or_default().add(id, range);
+        }
+    }
+
+    /// Stores the definition of a pool, after all others.
+    fn register(&mut self, definition: Definition) {
+        let id = PoolId(self.definitions.len());
+        self.order.push(id);
+        self.by_name.entry(definition.name.clone()).or_insert(id);
+        self.selectors.add(id, &definition.required_labels);
+        self.selects_namespaces |= definition.selects_namespaces;
+        if definition.exclusive || definition.cool_down > 0 {
+            self.withheld_kinds.extend(definition.ranges.iter().map(|range| range.kind));
+        }
+        self.definitions.push(definition);
     }
 
     /// Adds a pool after all others. It gets only the values that no earlier pool has.
@@ -158,7 +222,7 @@ impl Pools {
                 });
             }
         }
-        self.definitions.push(definition);
+        self.register(definition);
         self.reserve(id, &object.spec.reservations);
         self.tie_ports(id, object);
     }
@@ -183,20 +247,26 @@ impl Pools {
     /// They do if `pool` has values of this kind, or if any pool can withhold such values. A pool can withhold values if it is exclusive,
     /// has a cool-down or has reservations.
     pub fn restricts(&self, pool: Option<PoolId>, kind: Kind) -> bool {
-        let can_withhold = |pool: &Definition| (pool.exclusive || pool.cool_down > 0) && pool.has(kind);
         pool.is_some_and(|id| self.definition(id).has(kind))
-            || self.definitions.iter().any(can_withhold)
+            || self.withheld_kinds.contains(&kind)
             || keys_of_kind(&self.reserved, kind).next().is_some()
     }
 
     /// Whether any pool selects Services by the labels of their namespace.
     pub fn selects_namespaces(&self) -> bool {
-        self.definitions.iter().any(|pool| pool.selects_namespaces)
+        self.selects_namespaces
     }
 
     /// The name of the pool that contains a value.
     pub fn pool_of(&self, value: Value) -> Option<&str> {
         self.pool_containing(value).map(|id| self.name(id))
+    }
+
+    /// The names of the pools whose status depends on a value: the pool that it belongs to, and the pool whose cool-down applies to it.
+    pub fn accounting_for(&self, value: Value) -> impl Iterator<Item = &str> {
+        let (kind, key) = value.kind_and_key();
+        let keeper = self.pool_and_keeper(kind, key).map(|(_, keeper)| keeper);
+        self.pool_at(kind, key).into_iter().chain(keeper).map(|id| self.name(id))
     }
 
     fn pool_containing(&self, value: Value) -> Option<PoolId> {
@@ -208,12 +278,12 @@ impl Pools {
         self.parts.get(&kind)?.pool_of(key)
     }
 
-    fn ids(&self) -> impl Iterator<Item = PoolId> + use<> {
-        (0..self.definitions.len()).map(PoolId)
+    fn ids(&self) -> impl Iterator<Item = PoolId> {
+        self.order.iter().copied()
     }
 
     fn id_of(&self, name: &str) -> Option<PoolId> {
-        self.ids().find(|id| self.name(*id) == name)
+        self.by_name.get(name).copied()
     }
 
     fn definition(&self, id: PoolId) -> &Definition {
@@ -233,10 +303,7 @@ impl Pools {
     /// Whether the spec of a pool has the value, even if the value belongs to another pool.
     fn lists(&self, id: PoolId, value: Value) -> bool {
         let (kind, key) = value.kind_and_key();
-        self.definition(id)
-            .ranges
-            .iter()
-            .any(|range| range.kind == kind && (range.first..range.end).contains(&key))
+        self.definition(id).lists(kind, key)
     }
 
     /// The pool that a value belongs to, and the value's keeper.

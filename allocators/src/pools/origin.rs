@@ -64,12 +64,19 @@ impl Origin {
         Some(Self { scope, band })
     }
 
-    /// The pool that contains a value, and the value's band in that pool.
-    pub fn in_pool(pools: &Pools, value: Value) -> Option<Self> {
+    /// The pool that contains a value, and the value's band in that pool. The bands of a pool that is wider than the ranges of
+    /// `allocations` depend on those ranges.
+    pub fn in_pool(pools: &Pools, allocations: &Allocations, value: Value) -> Option<Self> {
         let (kind, key) = value.kind_and_key();
         let parts = pools.parts.get(&kind)?;
         let id = parts.pool_of(key)?;
-        let band = parts.band_of(key).filter(|_| parts.has_lower_band(id));
+        let band = match parts.band_of(key, allocations) {
+            Some(band) => parts.has_lower_band(id, allocations).then_some(band),
+            // A `StaticOnly` range counts as a lower band, because both are left for requests.
+            None => Self::in_ranges(allocations, value).and_then(|Self { scope, band }| {
+                band.or(matches!(scope, Scope::StaticPorts(_)).then_some(Band::Lower))
+            }),
+        };
         Some(Self { scope: Scope::Pool(pools.name(id).to_owned()), band })
     }
 }

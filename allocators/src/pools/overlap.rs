@@ -25,7 +25,7 @@ impl Pools {
         overlaps.filter(is_tie).map(|overlap| self.describe_overlap(id, &overlap)).collect()
     }
 
-    fn runs(&self, range: &PoolRange) -> impl Iterator<Item = (PoolId, Key, Key)> {
+    pub(super) fn runs(&self, range: &PoolRange) -> impl Iterator<Item = (PoolId, Key, Key)> {
         self.parts.get(&range.kind).into_iter().flat_map(|parts| parts.runs(range.first, range.end))
     }
 

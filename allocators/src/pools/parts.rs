@@ -5,57 +5,118 @@
 //!
 //! A *key* is a value as a number. The lower *band* is the start of a pool's range, which automatic allocation uses last, and the upper
 //! band is the rest. A *share* is the piece of a band from which one of several replicas chooses.
+//!
+//! A pool's range has bands of its own if it lies inside one range of the cluster. A wider one has the bands of the cluster's ranges, or a
+//! lower band of the pool's `lowerBand` at the start of each. That is decided on each use, so the pools need no update when a range
+//! changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use smallvec::SmallVec;
 
 use super::define::PoolRange;
-use super::segments::Segment;
-use super::{Key, PoolId, Share};
+use super::segments::{Ranges, Segment};
+use super::{Key, Kind, PoolId, Share};
 use crate::bands::Band;
 use crate::free::FreeSet;
 use crate::pick::Interval;
 
+/// The most values that a [`FreeSet`] can have. As a mask, it gives the offset of a key among the usable addresses of its IPv6 /64.
+const MAX_SET_SIZE: Key = u64::MAX as Key;
+
 #[derive(Debug, Clone)]
 struct Part {
     pool: PoolId,
+    kind: Kind,
     first: Key,
     /// The exclusive end of the part.
     end: Key,
-    /// The first key of the upper band.
+    /// The first key of the upper band, if the range has bands of its own.
     upper_start: Key,
+    /// The whole range that the pool lists.
+    listed: Range<Key>,
+    is_everything: bool,
+    /// The pool's `lowerBand`.
+    lower_size: Option<Key>,
     /// The values that are allocated, reserved, kept for their last Service or chosen for a request in flight, as offsets from `first`.
     unavailable: FreeSet,
+    /// A part of `::/0` is too large for `unavailable`, which then stays empty. It has a set for each /64 instead, by the set's first key.
+    unavailable_by_network: BTreeMap<Key, FreeSet>,
+}
+
+/// The values that a part has in one band of one segment of the cluster's ranges.
+struct Piece<'a> {
+    band: Band,
+    keys: Range<Key>,
+    /// The keys that are divided into shares.
+    divided: Range<Key>,
+    segment: Segment<'a>,
+}
+
+impl Piece<'_> {
+    fn share(&self, share: Share) -> Range<Key> {
+        let (start, end) = share.bounds_within(self.divided.start, self.divided.end);
+        start.max(self.keys.start)..end.min(self.keys.end)
+    }
 }
 
 impl Part {
-    fn band_of(&self, key: Key) -> Band {
-        if key < self.upper_start { Band::Lower } else { Band::Upper }
+    /// Whether the listed range lies inside one range of the cluster, or outside all of them.
+    fn has_own_bands(&self, ranges: &dyn Ranges) -> bool {
+        let Range { start, end } = self.listed;
+        !self.is_everything
+            && (ranges.ranges_at(self.kind, start).iter().any(|range| range.end >= end)
+                || ranges.segments_of(self.kind).overlapping(start..end).next().is_none())
     }
 
-    /// The first key of a band, and the band's exclusive end.
-    fn bounds(&self, band: Band) -> (Key, Key) {
-        match band {
-            Band::Lower => (self.first, self.upper_start),
-            Band::Upper => (self.upper_start, self.end),
+    /// The pieces of the segments that have a key in `window`.
+    fn pieces<'a>(&self, ranges: &'a dyn Ranges, window: Range<Key>) -> SmallVec<[Piece<'a>; 2]> {
+        let has_own_bands = self.has_own_bands(ranges);
+        let window = window.start.max(self.first)..window.end.min(self.end);
+        let mut pieces = SmallVec::new();
+        for (band, segment) in ranges.segments_of(self.kind).overlapping(window) {
+            let (start, end) = (segment.0.max(self.first), segment.1.min(self.end));
+            let upper_start = match self.lower_size {
+                _ if has_own_bands => self.upper_start,
+                Some(size) => (ranges.ranges_at(self.kind, start).iter())
+                    .map(|range| range.start.max(self.listed.start).saturating_add(size))
+                    .fold(start, Key::max),
+                None if band == Band::Lower => end,
+                None => start,
+            };
+            let boundary = upper_start.clamp(start, end);
+            for (band, keys, own_band) in [
+                (Band::Lower, start..boundary, self.first..self.upper_start),
+                (Band::Upper, boundary..end, self.upper_start..self.end),
+            ] {
+                // A band of the pool's own is divided as a whole, so replicas agree on its shares whatever else overlaps it.
+                let divided = if has_own_bands { own_band } else { keys.clone() };
+                pieces.extend((!keys.is_empty()).then_some(Piece { band, keys, divided, segment }));
+            }
         }
+        pieces
     }
 
-    /// The bounds of one replica's share of a band.
-    ///
-    /// The whole band is divided, even if some of it is outside the cluster's ranges. Replicas therefore agree on the shares even while
-    /// their caches have different ranges.
-    fn share_bounds(&self, band: Band, share: Share) -> (Key, Key) {
-        let (start, end) = self.bounds(band);
-        share.bounds_within(start, end)
+    fn all_pieces<'a>(&self, ranges: &'a dyn Ranges) -> SmallVec<[Piece<'a>; 2]> {
+        self.pieces(ranges, self.first..self.end)
     }
 
-    /// The available values that are both in one replica's share of a band and in the given segment.
-    fn available(
-        &self,
-        band: Band,
-        share: Share,
-        (segment_start, segment_end, _): Segment<'_>,
-    ) -> Option<Interval<'_>> {
-        let (start, end) = self.share_bounds(band, share);
-        interval(&self.unavailable, self.first, start.max(segment_start), end.min(segment_end))
+    fn piece_at<'a>(&self, ranges: &'a dyn Ranges, key: Key) -> Option<Piece<'a>> {
+        self.pieces(ranges, key..key + 1).into_iter().find(|piece| piece.keys.contains(&key))
+    }
+
+    /// If the part has a set for each /64, the first key of the set for `key`.
+    fn network_of(&self, key: Key) -> Option<Key> {
+        (self.end - self.first > MAX_SET_SIZE).then_some(key & !MAX_SET_SIZE)
+    }
+
+    /// The available values in one replica's share of a piece.
+    fn available(&self, piece: &Piece<'_>, share: Share) -> Option<Interval<'_>> {
+        let Range { start, end } = piece.share(share);
+        let network = self.network_of(start);
+        let set = network.and_then(|network| self.unavailable_by_network.get(&network));
+        interval(set.unwrap_or(&self.unavailable), network.unwrap_or(self.first), start, end)
     }
 }
 
@@ -66,7 +127,11 @@ fn interval(set: &FreeSet, base: Key, start: Key, end: Key) -> Option<Interval<'
 
 /// The parts of all pools for one kind of value. They are disjoint and in ascending order.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Parts(Vec<Part>);
+pub(super) struct Parts {
+    all: Vec<Part>,
+    /// The first key of each part, by pool.
+    by_pool: BTreeSet<(PoolId, Key)>,
+}
 
 impl Parts {
     /// Adds the values of `range` to `pool`, unless they already belong to a pool. If no value could be added, this returns the pool that
@@ -78,10 +143,22 @@ impl Parts {
         }
         for (first, end) in gaps {
             let size = u64::try_from(end - first).unwrap_or(u64::MAX);
-            let end = first + Key::from(size);
-            let upper_start = range.upper_start.clamp(first, end);
-            let part = Part { pool, first, end, upper_start, unavailable: FreeSet::new(size) };
-            self.0.insert(self.0.partition_point(|other| other.first < first), part);
+            let is_everything = range.is_everything();
+            let end = if is_everything { end } else { first + Key::from(size) };
+            let part = Part {
+                pool,
+                kind: range.kind,
+                first,
+                end,
+                upper_start: range.upper_start.clamp(first, end),
+                listed: range.first..range.end,
+                is_everything,
+                lower_size: range.lower_size,
+                unavailable: FreeSet::new(size),
+                unavailable_by_network: BTreeMap::new(),
+            };
+            self.all.insert(self.all.partition_point(|other| other.first < first), part);
+            self.by_pool.insert((pool, first));
         }
         None
     }
@@ -101,8 +178,8 @@ impl Parts {
 
     /// The parts that have a key in `start..end`.
     fn overlapping(&self, start: Key, end: Key) -> impl Iterator<Item = &Part> {
-        let skipped = self.0.partition_point(|part| part.end <= start);
-        self.0[skipped..].iter().take_while(move |part| part.first < end)
+        let skipped = self.all.partition_point(|part| part.end <= start);
+        self.all[skipped..].iter().take_while(move |part| part.first < end)
     }
 
     /// The runs of keys in `start..end` that belong to a pool: the pool, the first key and the exclusive end.
@@ -111,16 +188,16 @@ impl Parts {
     }
 
     fn of_pool(&self, pool: PoolId) -> impl Iterator<Item = &Part> {
-        self.0.iter().filter(move |part| part.pool == pool)
+        self.by_pool.range((pool, 0)..=(pool, Key::MAX)).filter_map(|(_, first)| self.containing(*first))
     }
 
     fn index_of(&self, key: Key) -> Option<usize> {
-        let index = self.0.partition_point(|part| part.first <= key).checked_sub(1)?;
-        (key < self.0[index].end).then_some(index)
+        let index = self.all.partition_point(|part| part.first <= key).checked_sub(1)?;
+        (key < self.all[index].end).then_some(index)
     }
 
     fn containing(&self, key: Key) -> Option<&Part> {
-        self.index_of(key).map(|index| &self.0[index])
+        self.index_of(key).map(|index| &self.all[index])
     }
 
     /// The pool that has this value.
@@ -128,14 +205,24 @@ impl Parts {
         self.containing(key).map(|part| part.pool)
     }
 
-    /// The band of a value in its pool.
-    pub(super) fn band_of(&self, key: Key) -> Option<Band> {
-        self.containing(key).map(|part| part.band_of(key))
+    /// The band of a value in its pool. A range without bands of its own has none for a value that is not chosen automatically.
+    pub(super) fn band_of(&self, key: Key, ranges: &dyn Ranges) -> Option<Band> {
+        let part = self.containing(key)?;
+        if part.has_own_bands(ranges) {
+            return Some(if key < part.upper_start { Band::Lower } else { Band::Upper });
+        }
+        part.piece_at(ranges, key).map(|piece| piece.band)
     }
 
     /// Whether any value of a pool is in a lower band.
-    pub(super) fn has_lower_band(&self, pool: PoolId) -> bool {
-        self.of_pool(pool).any(|part| part.upper_start > part.first)
+    pub(super) fn has_lower_band(&self, pool: PoolId, ranges: &dyn Ranges) -> bool {
+        self.of_pool(pool).any(|part| {
+            if part.has_own_bands(ranges) {
+                part.upper_start > part.first
+            } else {
+                part.all_pieces(ranges).iter().any(|piece| piece.band == Band::Lower)
+            }
+        })
     }
 
     /// For each part of a pool: its first key, its exclusive end, and its unavailable values.
@@ -143,51 +230,61 @@ impl Parts {
         self.of_pool(pool).map(|part| (part.first, part.end, &part.unavailable))
     }
 
-    /// Whether a value is in a pool, and in this share of its band.
-    pub(super) fn is_in_share(&self, key: Key, share: Share) -> bool {
-        self.containing(key).is_some_and(|part| {
-            let (start, end) = part.share_bounds(part.band_of(key), share);
-            (start..end).contains(&key)
-        })
+    /// Whether a value is in a pool, may be chosen automatically, and is in this share of its band.
+    pub(super) fn is_in_share(&self, key: Key, ranges: &dyn Ranges, share: Share) -> bool {
+        let piece = self.containing(key).and_then(|part| part.piece_at(ranges, key));
+        piece.is_some_and(|piece| piece.share(share).contains(&key))
     }
 
     /// Records whether a value is unavailable for automatic allocation. Values outside the pools are ignored.
     pub(super) fn set_unavailable(&mut self, key: Key, is_unavailable: bool) {
         let Some(index) = self.index_of(key) else { return };
-        let part = &mut self.0[index];
-        let Ok(offset) = u64::try_from(key - part.first) else { return };
+        let part = &mut self.all[index];
+        let (base, set) = match part.network_of(key) {
+            Some(network) => (
+                network,
+                part.unavailable_by_network.entry(network).or_insert_with(|| FreeSet::new(u64::MAX)),
+            ),
+            None => (part.first, &mut part.unavailable),
+        };
+        // The key after the last one of a set is the next network address, which is never usable.
+        let Some(offset) = u64::try_from(key - base).ok().filter(|offset| *offset < set.universe()) else {
+            return;
+        };
         if is_unavailable {
-            part.unavailable.insert(offset);
+            set.insert(offset);
         } else {
-            part.unavailable.remove(offset);
+            set.remove(offset);
         }
     }
 
-    /// The values in one band of a pool that are inside `segments`. A Service that the pool selects gets its values from these intervals.
+    /// The available values in one band of a pool. A Service that the pool selects gets its values from these intervals.
     pub(super) fn pool_intervals(
         &self,
         pool: PoolId,
-        segments: &[Segment<'_>],
+        ranges: &dyn Ranges,
         band: Band,
         share: Share,
     ) -> Vec<Interval<'_>> {
         let mut intervals = Vec::new();
         for part in self.of_pool(pool) {
-            intervals.extend(segments.iter().filter_map(|segment| part.available(band, share, *segment)));
+            let pieces = part.all_pieces(ranges);
+            let of_band = pieces.iter().filter(|piece| piece.band == band);
+            intervals.extend(of_band.filter_map(|piece| part.available(piece, share)));
         }
         intervals
     }
 
-    /// The values of `segments` that are either outside all pools or in a pool for which `is_shared_pool` is true.
+    /// The available values of `segments` that are either outside all pools or in a pool for which `is_shared_pool` is true.
     pub(super) fn shared_intervals<'a>(
         &'a self,
+        ranges: &dyn Ranges,
         segments: &[Segment<'a>],
         is_shared_pool: impl Fn(PoolId) -> bool,
         share: Share,
     ) -> Vec<Interval<'a>> {
         let mut intervals = Vec::new();
-        for &segment in segments {
-            let (first, end, allocated) = segment;
+        for &(first, end, allocated) in segments {
             let (share_start, share_end) = share.bounds_within(first, end);
             let outside_pools =
                 |start: Key, end: Key| interval(allocated, first, start.max(share_start), end.min(share_end));
@@ -195,8 +292,8 @@ impl Parts {
             for part in self.overlapping(first, end) {
                 intervals.extend(outside_pools(gap_start, part.first));
                 if is_shared_pool(part.pool) {
-                    intervals.extend(part.available(Band::Lower, share, segment));
-                    intervals.extend(part.available(Band::Upper, share, segment));
+                    let pieces = part.pieces(ranges, first..end);
+                    intervals.extend(pieces.iter().filter_map(|piece| part.available(piece, share)));
                 }
                 gap_start = part.end;
             }
@@ -205,22 +302,18 @@ impl Parts {
         intervals
     }
 
-    /// The numbers of allocated and unallocated values of a pool inside `segments`, for its lower and then its upper band.
+    /// The numbers of allocated and unallocated values of a pool inside `ranges`, for its lower and then its upper band.
     /// Returns `None` if the pool has no values of this kind.
-    pub(super) fn usage(&self, pool: PoolId, segments: &[Segment<'_>]) -> Option<[(u64, u64); 2]> {
+    pub(super) fn usage(&self, pool: PoolId, ranges: &dyn Ranges) -> Option<[(u64, u64); 2]> {
         self.of_pool(pool).next()?;
-        let count = |band: Band| {
-            let (mut used, mut free) = (0_u64, 0_u64);
-            for (start, end) in self.of_pool(pool).map(|part| part.bounds(band)) {
-                for &(first, segment_end, allocated) in segments {
-                    if let Some(common) = interval(allocated, first, start.max(first), end.min(segment_end)) {
-                        used = used.saturating_add(common.taken());
-                        free = free.saturating_add(common.free());
-                    }
-                }
-            }
-            (used, free)
-        };
-        Some([count(Band::Lower), count(Band::Upper)])
+        let mut usage = [(0_u64, 0_u64); 2];
+        for Piece { band, keys, segment: (first, _, allocated), .. } in
+            self.of_pool(pool).flat_map(|part| part.all_pieces(ranges))
+        {
+            let values = Interval::new(allocated, first, keys.start, keys.end);
+            let (used, free) = &mut usage[usize::from(band == Band::Upper)];
+            (*used, *free) = (used.saturating_add(values.taken()), free.saturating_add(values.free()));
+        }
+        Some(usage)
     }
 }

@@ -51,6 +51,14 @@ impl Membership {
 pub(super) struct Selection {
     pub(super) membership: Membership,
     pools: SmallVec<[PoolId; 4]>,
+    /// Whether the Service counts as a system Service although its name does not say so.
+    pub(super) is_exempt: bool,
+}
+
+impl Selection {
+    pub(super) fn is_system(&self, service: &ServiceKey) -> bool {
+        self.is_exempt || is_system_service(service)
+    }
 }
 
 impl Pools {
@@ -66,10 +74,13 @@ impl Pools {
     pub(super) fn selection(&self, service: Option<&Labels>, namespace: &Labels) -> Selection {
         let no_labels = Labels::new();
         let service = service.unwrap_or(&no_labels);
-        let pools: SmallVec<_> =
-            self.ids().filter(|id| self.definition(*id).selects(service, namespace)).collect();
+        let candidates = self.selectors.candidates(service, namespace);
+        let mut pools: SmallVec<[PoolId; 4]> =
+            candidates.filter(|id| self.definition(*id).selects(service, namespace)).collect();
+        pools.sort_unstable_by_key(|id| (self.definition(*id).rank(), *id));
+        pools.dedup();
         let first_with = |kind| pools.iter().copied().find(|id| self.definition(*id).has(kind));
-        Selection { membership: Membership(Kind::ALL.map(first_with)), pools }
+        Selection { membership: Membership(Kind::ALL.map(first_with)), pools, is_exempt: false }
     }
 
     /// Checks that a Service may request this value. A system Service may request any value.
@@ -80,7 +91,7 @@ impl Pools {
         value: Value,
         now: Seconds,
     ) -> Result<(), PoolRefusal> {
-        if is_system_service(service) { Ok(()) } else { self.check(service, Some(selection), value, now) }
+        if selection.is_system(service) { Ok(()) } else { self.check(service, Some(selection), value, now) }
     }
 
     /// Checks a value against the rules of all pools. If `selection` is unknown, only reservations are checked.
@@ -122,7 +133,7 @@ impl Pools {
         }
         match selection.membership.pool(kind) {
             Some(id)
-                if !self.allows_fallback(id) && !self.lists(id, value) && !is_system_service(service) =>
+                if !self.allows_fallback(id) && !self.lists(id, value) && !selection.is_system(service) =>
             {
                 Err(PoolRefusal::Outside { value, pool: name(id) })
             }

@@ -87,6 +87,11 @@ impl Pools {
         self.reserved_by_service.contains_key(service)
     }
 
+    /// The names of the pools that declare a reservation for the Service. A name can appear more than once.
+    pub fn reserving_for(&self, service: &ServiceKey) -> impl Iterator<Item = &str> {
+        self.declared.get(service).into_iter().flatten().map(|declared| self.name(declared.pool))
+    }
+
     /// The Service that the value is reserved for.
     pub fn reserved_for(&self, value: Value) -> Option<&ServiceKey> {
         self.reserved.get(&value.kind_and_key())?.first().map(|reserved| &reserved.owner)
@@ -358,8 +363,6 @@ impl Policy<'_> {
         };
         unused(UnusedCause::OtherValue, &format!("{subject} {text}"))
     }
-
-    // Each remedy below names the field, because the webhook chooses no values for a system Service.
 
     /// Names an unreserved value that the Service has instead of `value`.
     fn explain_other_value(&self, service: &Service, value: Value) -> Option<String> {

@@ -3,21 +3,44 @@
 //! A value's *key* is the value as a number. The lower *band* is the first part of a range, which automatic allocation uses last. The upper
 //! band is the rest.
 
+use std::ops::Range;
+
+use service_api::crds::Role;
+use smallvec::SmallVec;
+
 use super::{Key, Kind};
 use crate::bands::Band;
 use crate::free::FreeSet;
 use crate::ip::AddressLedger;
 use crate::plan::Allocations;
-use crate::port::PortLedger;
-use crate::prefix::Family;
+use crate::port::{NodePortRange, PortLedger};
+use crate::prefix::{Family, number};
+use crate::segments::Segments;
+use crate::value::address_at;
 
 /// Consecutive values in one band of the ranges: the first key, the exclusive end, and the set of the values that are allocated.
 pub(super) type Segment<'a> = (Key, Key, &'a FreeSet);
 
+/// The keys of all addresses of a CIDR. The key of an address is its number minus one, so the all-zero address is left out.
+pub(super) fn keys_of_cidr(cidr: ipnet::IpNet) -> Range<Key> {
+    number(cidr.network()).saturating_sub(1)..number(cidr.broadcast())
+}
+
+pub(super) fn keys_of_ports(ports: NodePortRange) -> Range<Key> {
+    Key::from(ports.first())..Key::from(ports.last()) + 1
+}
+
 /// The ranges from which values are chosen automatically.
 pub(super) trait Ranges {
+    fn segments_of(&self, kind: Kind) -> &Segments;
+
+    /// The keys of each range that contains `key`. A CIDR includes its network and broadcast addresses.
+    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<[Range<Key>; 2]>;
+
     /// The segments of one band.
-    fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>>;
+    fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>> {
+        self.segments_of(kind).in_band(band).collect()
+    }
 
     /// The segments of both bands.
     fn all_segments(&self, kind: Kind) -> Vec<Segment<'_>> {
@@ -25,24 +48,50 @@ pub(super) trait Ranges {
     }
 }
 
+pub(super) fn family_of(kind: Kind) -> Family {
+    if kind == Kind::V6 { Family::V6 } else { Family::V4 }
+}
+
 impl Ranges for AddressLedger {
-    fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>> {
-        let family = if kind == Kind::V6 { Family::V6 } else { Family::V4 };
-        self.segments(family, band).collect()
+    fn segments_of(&self, kind: Kind) -> &Segments {
+        self.segments(family_of(kind))
+    }
+
+    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<[Range<Key>; 2]> {
+        let covering =
+            address_at(family_of(kind), key).into_iter().flat_map(|address| self.covering(address));
+        covering.filter(|(_, is_ready)| *is_ready).map(|(prefix, _)| keys_of_cidr(prefix.net())).collect()
     }
 }
 
 impl Ranges for PortLedger {
-    fn band_segments(&self, _kind: Kind, band: Band) -> Vec<Segment<'_>> {
-        self.segments(band).collect()
+    fn segments_of(&self, _kind: Kind) -> &Segments {
+        self.segments()
+    }
+
+    fn ranges_at(&self, _kind: Kind, key: Key) -> SmallVec<[Range<Key>; 2]> {
+        let limit = keys_of_ports(self.limit().unwrap_or(NodePortRange::ALL));
+        self.named_ranges()
+            .filter(|(.., role)| *role == Role::Dynamic)
+            .map(|(_, ports, _)| keys_of_ports(ports))
+            .map(|keys| keys.start.max(limit.start)..keys.end.min(limit.end))
+            .filter(|keys| keys.contains(&key))
+            .collect()
+    }
+}
+
+impl Allocations {
+    fn ranges_of(&self, kind: Kind) -> &dyn Ranges {
+        if kind == Kind::Port { &self.ports } else { &self.addresses }
     }
 }
 
 impl Ranges for Allocations {
-    fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>> {
-        match kind {
-            Kind::V4 | Kind::V6 => self.addresses.band_segments(kind, band),
-            Kind::Port => self.ports.band_segments(kind, band),
-        }
+    fn segments_of(&self, kind: Kind) -> &Segments {
+        self.ranges_of(kind).segments_of(kind)
+    }
+
+    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<[Range<Key>; 2]> {
+        self.ranges_of(kind).ranges_at(kind, key)
     }
 }

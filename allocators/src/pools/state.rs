@@ -7,6 +7,14 @@ use super::{Cooling, Key, Kind, Pools, Release, Seconds, Value};
 use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
 
+/// The name of a scratch namespace of `verify` is this prefix and eight hexadecimal digits.
+pub const SCRATCH_NAMESPACE_PREFIX: &str = "service-verify-";
+
+fn is_in_scratch_namespace(service: &ServiceKey) -> bool {
+    let suffix = service.namespace().strip_prefix(SCRATCH_NAMESPACE_PREFIX);
+    suffix.is_some_and(|digits| digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 impl Pools {
     /// Records that the value is allocated, which ends its hold and its cool-down.
     pub fn mark_allocated(&mut self, value: Value) {
@@ -23,10 +31,13 @@ impl Pools {
         self.record_release(value, Release::new(owner.cloned(), now));
     }
 
-    /// Records a release, and starts the cool-down if a pool that lists the value has a cool-down period.
+    /// Records a release, and starts the cool-down if a pool that lists the value has a cool-down period. The Services of `verify`
+    /// start none, because they have no clients and never return.
     pub(crate) fn record_release(&mut self, value: Value, release: Release) {
         let (kind, key) = value.kind_and_key();
-        if self.pool_and_keeper(kind, key).is_some() {
+        if self.pool_and_keeper(kind, key).is_some()
+            && !release.owner.as_ref().is_some_and(is_in_scratch_namespace)
+        {
             self.remember(kind, key, release);
         } else {
             self.update_availability(kind, key, false);

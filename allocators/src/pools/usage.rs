@@ -101,13 +101,13 @@ impl Pools {
         let of_kind = |kind| Some((kind, self.band_usage(id, kind, allocations)?));
         PoolUsage {
             pool: self.name(id).to_owned(),
-            kinds: Kind::ALL.into_iter().filter_map(of_kind).collect(),
+            kinds: self.reported_kinds(id, allocations).filter_map(of_kind).collect(),
         }
     }
 
     /// One item of [`PoolUsage::kinds`], or `None` if the pool has no values of this kind. Values outside `ranges` are not counted.
     pub(super) fn band_usage(&self, id: PoolId, kind: Kind, ranges: &dyn Ranges) -> Option<[(u64, u64); 2]> {
-        self.parts.get(&kind)?.usage(id, &ranges.all_segments(kind))
+        self.parts.get(&kind)?.usage(id, ranges)
     }
 }
 

@@ -16,11 +16,9 @@ use service_api::crds::{self, Role};
 use smallvec::SmallVec;
 
 use crate::bands::{Band, port_band};
-use crate::free::FreeSet;
-use crate::segments::Mode;
+use crate::segments::{Mode, Segments};
 use crate::service_key::ServiceKey;
-use crate::value::Key;
-use space::PortSpace;
+use space::{NamedRange, PortSpace};
 
 pub use error::PortError;
 pub use range::{NodePortRange, PortRangeError, PortRanges};
@@ -120,12 +118,13 @@ impl PortLedger {
         sharing: PortSharing,
     ) -> Self {
         let mut ledger = Self::new(server, sharing);
-        ledger.set_limit(Some(server));
-        for object in objects {
-            if ledger.set_range_object(object) && object.metadata.name.as_deref() == Some(DEFAULT_RANGE) {
-                ledger.set_limit(None);
-            }
-        }
+        let objects: Vec<_> = objects.into_iter().collect();
+        let is_default = |object: &&crds::NodePortRange| {
+            object.metadata.name.as_deref() == Some(DEFAULT_RANGE)
+                && NodePortRange::of_object(object).is_some()
+        };
+        ledger.set_limit((!objects.iter().any(is_default)).then_some(server));
+        ledger.set_range_objects(objects);
         ledger
     }
 
@@ -139,16 +138,16 @@ impl PortLedger {
             || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band_start)
     }
 
-    /// Calls [`Self::set_range`] for a NodePortRange object. Returns false, and changes nothing, if its ports are invalid.
-    pub(crate) fn set_range_object(&mut self, range: &crds::NodePortRange) -> bool {
-        let port = |number: i32| u16::try_from(number).ok();
-        let ends = port(range.spec.first_port).zip(port(range.spec.last_port));
-        let Some(ports) = ends.and_then(|(first, last)| NodePortRange::new(first, last)) else {
-            return false;
-        };
-        let band = range.spec.lower_band.and_then(|band| u32::try_from(band).ok());
-        self.set_range(range.metadata.name.as_deref().unwrap_or_default(), ports, range.spec.role, band);
-        true
+    /// Like [`Self::set_range`], for several NodePortRange objects. An object whose ports are invalid is skipped.
+    pub(crate) fn set_range_objects<'a>(
+        &mut self,
+        objects: impl IntoIterator<Item = &'a crds::NodePortRange>,
+    ) {
+        self.space.set_ranges(objects.into_iter().filter_map(|object| {
+            let name = object.metadata.name.as_deref().unwrap_or_default();
+            let band = object.spec.lower_band.and_then(|band| u32::try_from(band).ok());
+            Some(NamedRange::new(name, NodePortRange::of_object(object)?, object.spec.role, band))
+        }));
     }
 
     /// Makes every port outside `limit` unusable, or lifts that restriction.
@@ -174,7 +173,7 @@ impl PortLedger {
     /// Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and `StaticOnly` over `Dynamic`. A port in the lower band of
     /// any range counts as a lower-band port.
     pub fn set_range(&mut self, name: &str, range: NodePortRange, role: Role, band: Option<u32>) {
-        self.space.set_range(name, range, role, band);
+        self.space.set_ranges([NamedRange::new(name, range, role, band)]);
     }
 
     /// Removes the range `name`. Its ports stay allocated until they are released.
@@ -290,10 +289,9 @@ impl PortLedger {
         self.space.range_of(port)
     }
 
-    /// The disjoint segments that make up `band` in all `Dynamic` ranges. Each item has the segment's first port, its exclusive end, and
-    /// the offsets of its allocated ports.
-    pub(crate) fn segments(&self, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
-        self.space.segments().in_band(band)
+    /// The disjoint segments that make up the ranges.
+    pub(crate) fn segments(&self) -> &Segments {
+        self.space.segments()
     }
 
     /// Makes `owner` hold `port` for exactly `protocols`, even if other Services hold it too.

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use service_api::crds;
+
 /// An inclusive range of port numbers. It is never empty, and never contains port 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct NodePortRange {
@@ -28,9 +30,21 @@ impl NodePortRange {
     /// The range 32768-60999. By default, Linux takes the source ports of a node's own connections from this range.
     pub const LINUX_EPHEMERAL: Self = Self { first: 32768, last: 60999 };
 
+    /// All ports. In a ServicePool, this range stands for every usable node port range.
+    pub const ALL: Self = Self { first: 1, last: u16::MAX };
+
     /// The range from `first` to `last`, or `None` if `first` is 0 or the range is empty.
     pub fn new(first: u16, last: u16) -> Option<Self> {
         (first > 0 && first <= last).then_some(Self { first, last })
+    }
+
+    /// Like [`Self::new`], for the unvalidated numbers of an object.
+    pub fn from_fields(first: i32, last: i32) -> Option<Self> {
+        Self::new(first.try_into().ok()?, last.try_into().ok()?)
+    }
+
+    pub(crate) fn of_object(object: &crds::NodePortRange) -> Option<Self> {
+        Self::from_fields(object.spec.first_port, object.spec.last_port)
     }
 
     /// The first port.

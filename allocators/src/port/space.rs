@@ -14,11 +14,28 @@ use crate::value::Key;
 
 /// A NodePortRange object, or the range of `--service-node-port-range`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct NamedRange {
+pub(super) struct NamedRange {
     name: String,
     ports: NodePortRange,
     role: Role,
     bands: Bands,
+}
+
+impl NamedRange {
+    /// The size of the lower band defaults to the size that upstream would use.
+    pub(super) fn new(name: &str, ports: NodePortRange, role: Role, lower_size: Option<u32>) -> Self {
+        let lower_size = lower_size.map_or_else(|| port_band(ports.size()), u64::from);
+        let bands = Bands::new(ports.first().into(), ports.size().into(), lower_size);
+        Self { name: name.to_owned(), ports, role, bands }
+    }
+
+    fn mode(&self, band: Band) -> Option<Mode> {
+        match self.role {
+            Role::Excluded => None,
+            Role::StaticOnly => Some(Mode::StaticOnly),
+            Role::Dynamic => Some(Mode::Dynamic(band)),
+        }
+    }
 }
 
 /// The node port ranges and the allocated ports.
@@ -32,23 +49,20 @@ pub(super) struct PortSpace {
 }
 
 impl PortSpace {
-    /// Adds or replaces the range `name`. The size of its lower band defaults to the size that upstream would use.
-    pub(super) fn set_range(
-        &mut self,
-        name: &str,
-        ports: NodePortRange,
-        role: Role,
-        lower_size: Option<u32>,
-    ) {
-        let lower_size = lower_size.map_or_else(|| port_band(ports.size()), u64::from);
-        let bands = Bands::new(ports.first().into(), ports.size().into(), lower_size);
-        let range = NamedRange { name: name.to_owned(), ports, role, bands };
-        match self.ranges.iter_mut().find(|existing| existing.name == name) {
-            Some(existing) if *existing == range => return,
-            Some(existing) => *existing = range,
-            None => self.ranges.push(range),
+    /// Adds the ranges, each in place of any range of the same name.
+    pub(super) fn set_ranges(&mut self, ranges: impl IntoIterator<Item = NamedRange>) {
+        let mut changed = false;
+        for range in ranges {
+            match self.ranges.iter_mut().find(|existing| existing.name == range.name) {
+                Some(existing) if *existing == range => continue,
+                Some(existing) => *existing = range,
+                None => self.ranges.push(range),
+            }
+            changed = true;
         }
-        self.rebuild_segments();
+        if changed {
+            self.rebuild_segments();
+        }
     }
 
     pub(super) fn remove_range(&mut self, name: &str) {
@@ -70,12 +84,13 @@ impl PortSpace {
     }
 
     fn rebuild_segments(&mut self) {
-        let range_boundaries = self.ranges.iter().flat_map(|range| range.bands.boundaries());
-        let limit_boundaries =
-            self.limit.iter().flat_map(|limit| [limit.first().into(), Key::from(limit.last()) + 1]);
-        self.segments.rebuild(range_boundaries.chain(limit_boundaries), |port| {
-            mode_at(&self.ranges, self.limit, port)
-        });
+        let bands = (self.ranges.iter())
+            .flat_map(|range| range.bands.spans().map(|(span, band)| (span, range.mode(band))));
+        let beyond_limit = self
+            .limit
+            .iter()
+            .flat_map(|limit| [0..limit.first().into(), Key::from(limit.last()) + 1..Key::MAX]);
+        self.segments.rebuild(bands.chain(beyond_limit.map(|span| (span, None))));
     }
 
     /// All ranges with their names and roles, in the order in which they were added.
@@ -146,23 +161,5 @@ impl PortSpace {
 
     pub(super) fn heap_bytes(&self) -> usize {
         self.segments.heap_bytes() + self.ranges.capacity() * size_of::<NamedRange>()
-    }
-}
-
-/// How `port` may be allocated, or `None` if no Service may have it.
-///
-/// Where ranges overlap, the most restrictive range applies: `Excluded`, then `StaticOnly`, then a lower band, then an upper band.
-fn mode_at(ranges: &[NamedRange], limit: Option<NodePortRange>, port: Key) -> Option<Mode> {
-    let number = u16::try_from(port).ok()?;
-    if limit.is_some_and(|limit| !limit.contains(number)) {
-        return None;
-    }
-    let containing = || ranges.iter().filter(|range| range.ports.contains(number));
-    let in_a_lower_band = containing().any(|range| range.bands.band_of(port) == Some(Band::Lower));
-    match containing().map(|range| range.role).max()? {
-        Role::Excluded => None,
-        Role::StaticOnly => Some(Mode::StaticOnly),
-        Role::Dynamic if in_a_lower_band => Some(Mode::Dynamic(Band::Lower)),
-        Role::Dynamic => Some(Mode::Dynamic(Band::Upper)),
     }
 }

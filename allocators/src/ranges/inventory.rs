@@ -33,6 +33,8 @@ pub struct Inventory<'a> {
     /// The holder of each allocated address.
     pub(super) address_holders: BTreeMap<IpAddr, Holder>,
     cidrs: Vec<Cidr<'a>>,
+    /// For each CIDR, the names of the ServiceCIDRs that have it and are not being deleted.
+    staying: BTreeMap<ServicePrefix, Vec<&'a str>>,
 }
 
 /// One valid CIDR of a ServiceCIDR.
@@ -44,26 +46,20 @@ struct Cidr<'a> {
     state: RangeState,
 }
 
-impl Cidr<'_> {
-    /// Whether `address` is one of its usable addresses.
-    fn contains(&self, address: IpAddr) -> bool {
-        self.prefix.offset(address).is_some()
-    }
-}
-
 impl<'a> Inventory<'a> {
     /// Reads the objects. A port counts as allocated if a Service has it, or if one of `node_ports` names it.
     pub fn new(objects: &'a Objects, node_ports: &[NodePort], options: &'a ReportOptions) -> Self {
         let ports =
             PortLedger::effective(options.node_ports, &objects.port_ranges, PortSharing::WithinService);
         let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
-        let mut cidrs = Vec::new();
+        // An invalid CIDR is skipped here, and reported in the notes.
+        allocations.addresses.set_service_cidrs(&objects.cidrs);
+        let (mut cidrs, mut staying) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for object in &objects.cidrs {
-            // An invalid CIDR is skipped here, and reported in the notes.
-            let _ = allocations.addresses.set_service_cidr(object);
-            let (name, texts) = name_and_cidrs(object);
+            let ((name, texts), state) = (name_and_cidrs(object), RangeState::of(object));
             for prefix in texts.iter().filter_map(|text| text.parse().ok()) {
-                cidrs.push(Cidr { name, prefix, state: RangeState::of(object) });
+                cidrs.push(Cidr { name, prefix, state });
+                staying.entry(prefix).or_default().extend((state != RangeState::Deleting).then_some(name));
             }
         }
         let address_holders = address_holders(objects);
@@ -74,7 +70,7 @@ impl<'a> Inventory<'a> {
         for service in &objects.services {
             allocations.follow_ports(None, Some(service));
         }
-        Self { objects, options, allocations, address_holders, cidrs }
+        Self { objects, options, allocations, address_holders, cidrs, staying }
     }
 
     /// The ranges and their allocated values.
@@ -170,14 +166,14 @@ impl<'a> Inventory<'a> {
     /// ignored if they are being deleted.
     fn cidr_blockers(&self, cidr: &Cidr<'_>) -> TruncatedList<Holder> {
         let in_another_range = |address: IpAddr| {
-            self.cidrs.iter().any(|other| {
-                other.name != cidr.name && other.state != RangeState::Deleting && other.contains(address)
+            self.allocations.addresses.covering(address).any(|(prefix, _)| {
+                let mut names = self.staying.get(&prefix).into_iter().flatten();
+                prefix.offset(address).is_some() && names.any(|name| *name != cidr.name)
             })
         };
-        let blockers = self
-            .address_holders
-            .iter()
-            .filter(|(address, _)| cidr.contains(**address) && !in_another_range(**address));
+        let usable = cidr.prefix.first().zip(cidr.prefix.last());
+        let held = usable.into_iter().flat_map(|(first, last)| self.address_holders.range(first..=last));
+        let blockers = held.filter(|(address, _)| !in_another_range(**address));
         self.truncated_list(blockers.map(|(_, holder)| holder.clone()))
     }
 
@@ -204,13 +200,24 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// The objects that block the removal of the range `name`, because no other range covers their node port.
+    /// The names of the NodePortRanges that are being deleted.
+    pub fn deleting_port_ranges(&self) -> impl Iterator<Item = &str> {
+        let deleting =
+            self.objects.port_ranges.iter().filter(|range| range.metadata.deletion_timestamp.is_some());
+        deleting.filter_map(|range| range.metadata.name.as_deref())
+    }
+
+    /// The objects that block the removal of the range `name`, because no other range covers their node port. Other ranges are ignored if
+    /// they are being deleted.
     fn port_range_blockers(&self, name: &str, ports: NodePortRange) -> TruncatedList<Holder> {
         let ledger = &self.allocations.ports;
         let in_another_range = |port: u16| {
-            ledger
-                .named_ranges()
-                .any(|(other, range, role)| other != name && role != Role::Excluded && range.contains(port))
+            ledger.named_ranges().any(|(other, range, role)| {
+                other != name
+                    && role != Role::Excluded
+                    && range.contains(port)
+                    && !self.deleting_port_ranges().any(|deleting| deleting == other)
+            })
         };
         let blocking = ledger.held().filter(|(port, _)| ports.contains(*port) && !in_another_range(*port));
         self.truncated_list(blocking.flat_map(|(port, holders)| {
@@ -220,12 +227,12 @@ impl<'a> Inventory<'a> {
 
     fn pool_reports(&self) -> Vec<PoolReport> {
         let pools = Pools::new(&self.objects.pools);
-        let out_of_range = pools.outside(&self.allocations);
         let mut reports = Vec::new();
         for usage in pools.usage(&self.allocations) {
             let kinds =
                 usage.kinds.iter().map(|(kind, bands)| (kind.name().to_owned(), bands.map(BandUsage::of)));
-            let faults = pools.faults().iter().chain(&out_of_range).filter(|fault| fault.pool == usage.pool);
+            let out_of_range = pools.outside_of(&usage.pool, &self.allocations);
+            let faults = pools.faults().iter().filter(|fault| fault.pool == usage.pool).chain(&out_of_range);
             reports.push(PoolReport {
                 kinds: kinds.collect(),
                 faults: faults.map(|fault| fault.text.clone()).chain(pools.ties(&usage.pool)).collect(),
@@ -263,8 +270,7 @@ impl<'a> Inventory<'a> {
             notes.push(format!("only namespace {namespace} is listed; usage counts all namespaces"));
         }
         for (name, texts) in self.objects.cidrs.iter().map(name_and_cidrs) {
-            let valid = self.cidrs.iter().filter(|cidr| cidr.name == name).count();
-            if valid < texts.len() {
+            if texts.iter().any(|text| text.parse::<ServicePrefix>().is_err()) {
                 notes.push(format!("ServiceCIDR {name}: invalid CIDR in {}", texts.join(", ")));
             }
         }

@@ -18,7 +18,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::follow::follow;
-use crate::registry::kinds::{ipaddress, nodeport};
+use crate::registry::kinds::{ipaddress, nodeport, service_admission};
 use crate::registry::ledger_index::now;
 use crate::registry::verbs::Api;
 use crate::registry::{Allocation, LabIndex};
@@ -118,7 +118,7 @@ fn warn(service: &Stored) {
 enum State {
     /// The allocator would do nothing until the Service changes.
     NothingToDo,
-    /// The allocator would find no free value, and would report that failure itself.
+    /// The allocator would find no free value or wait for a required pool, and would report that itself.
     Blocked,
     /// The allocator would give the Service a value that the Service still lacks.
     Allocatable,
@@ -129,17 +129,24 @@ fn state_of(api: &Api, stored: &Stored) -> State {
     let mut planned = service.clone();
     let result = api.store.read(|view| {
         let namespace = api.registry.id("", "namespaces").and_then(|id| view.get(id, "", &stored.namespace));
+        if service_admission::waits_for_pool(
+            &view.index().services.live.pools,
+            &service,
+            namespace.map(AsRef::as_ref),
+        ) {
+            return None;
+        }
         let labels = namespace.into_iter().flat_map(|namespace| namespace.labels.iter());
         let labels: BTreeMap<_, _> =
             labels.map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let (tracker, mut rng) = (&view.index().services.live, rand::rng());
         let mut chooser = Chooser::new(&tracker.pools, &service, &labels, now(), &mut rng);
-        tracker.ledger.plan_missing(&mut planned, &PriorAllocations::default(), &mut chooser)
+        Some(tracker.ledger.plan_missing(&mut planned, &PriorAllocations::default(), &mut chooser))
     });
     match result {
         _ if service.metadata.deletion_timestamp.is_some() => State::NothingToDo,
-        Ok(()) if values_of(&planned) != values_of(&service) => State::Allocatable,
-        Err(PlanError::Internal { .. }) => State::Blocked,
-        Ok(()) | Err(PlanError::Invalid(_)) => State::NothingToDo,
+        Some(Ok(())) if values_of(&planned) != values_of(&service) => State::Allocatable,
+        None | Some(Err(PlanError::Internal { .. })) => State::Blocked,
+        Some(Ok(()) | Err(PlanError::Invalid(_))) => State::NothingToDo,
     }
 }

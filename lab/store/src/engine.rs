@@ -74,6 +74,7 @@ impl<I: Index> Store<I> {
                 &failure_state,
                 &mut accept_object,
             )?;
+            state.index.finish_loading();
             state.start_at(opened.revision, options.history);
             backend = Some(Box::new(opened.disk));
         }

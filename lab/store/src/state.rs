@@ -56,7 +56,7 @@ impl<I: Index> State<I> {
             labels: interner.labels(metadata.get("labels")),
             body: loaded.body,
         };
-        self.index.apply(&ObjectChange { resource: loaded.resource, old: None, new: Some(&object) });
+        self.index.load(&ObjectChange { resource: loaded.resource, old: None, new: Some(&object) });
         self.tables[usize::from(loaded.resource.0)].insert(Arc::new(stored));
         Ok(())
     }

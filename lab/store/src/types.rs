@@ -65,4 +65,12 @@ pub struct ObjectChange<'a> {
 pub trait Index: Send + Sync + 'static {
     /// Applies one change.
     fn apply(&mut self, change: &ObjectChange<'_>);
+
+    /// Adds an object that was loaded from disk. The index may put that off until [`Self::finish_loading`].
+    fn load(&mut self, change: &ObjectChange<'_>) {
+        self.apply(change);
+    }
+
+    /// Called after the last object was loaded from disk.
+    fn finish_loading(&mut self) {}
 }

@@ -60,7 +60,8 @@ pub struct CheckArgs {
     /// Also report best-practice notes, such as a single replica or an open node port.
     #[arg(long, env = "SCM_ADVICE")]
     pub(crate) advice: bool,
-    /// The API server's node port range. Defaults to 30000-32767, widened to include the ports in use.
+    /// The API server's node port range. Defaults to that of the installed webhook or ledger, or else to 30000-32767,
+    /// widened to include the ports in use.
     #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) service_node_port_range: Option<NodePortRange>,
     /// The --health-check-cidrs value that the cluster's controllers run with. Health-checked endpoints outside these CIDRs are reported.

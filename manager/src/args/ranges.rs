@@ -36,14 +36,10 @@ pub struct RangesArgs {
     /// Show the effect of this node port range.
     #[arg(long, env = "SCM_IF_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) if_node_port_range: Option<NodePortRange>,
-    /// The API server's node port range.
-    #[arg(
-        long,
-        env = "SCM_SERVICE_NODE_PORT_RANGE",
-        value_name = "FIRST-LAST",
-        default_value = "30000-32767"
-    )]
-    pub(crate) service_node_port_range: NodePortRange,
+    /// The API server's node port range. Defaults to that of the installed webhook or ledger, or else to 30000-32767,
+    /// widened to include the ports in use.
+    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
+    pub(crate) service_node_port_range: Option<NodePortRange>,
     /// The nodes' ephemeral port range, which is checked for overlaps.
     #[arg(long, env = "SCM_EPHEMERAL_PORTS", value_name = "FIRST-LAST", default_value = "32768-60999")]
     pub(crate) ephemeral_ports: NodePortRange,

@@ -109,6 +109,9 @@ async fn until_pool_applies(server: &ApiServer, namespace: &str) {
     let trial_service = service("trial", &json!({"ports": [{"port": 80}]}));
     eventually("an address of the pool", async || {
         let (code, created) = server.client.call("POST", &path, &trial_service).await.unwrap();
+        if created.to_string().contains("failed calling webhook") {
+            return None;
+        }
         assert_eq!(code, 201, "{created}");
         server.send("DELETE", &format!("{path}/trial"), &Value::Null).await.unwrap();
         is_in_pool(&created).then_some(())
@@ -170,9 +173,9 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
         .map(|request| format_permission(request.verb, &request.group, &request.resource))
         .collect();
     let unused: Vec<String> = rules.all().into_iter().filter(|rule| !used.contains(rule)).collect();
-    // Some permissions stay unused in this test. The webhook creates its Lease with a patch, reads namespaces only for a namespaceSelector,
+    // Some permissions stay unused in this test. The webhook creates its Lease with a patch,
     // and gets an IPAddress only if no Service has that address.
-    let expected = ["tokenreviews", "subjectaccessreviews", "leases", "namespaces"];
+    let expected = ["tokenreviews", "subjectaccessreviews", "leases"];
     assert!(
         unused.iter().all(|rule| {
             expected.iter().any(|resource| rule.ends_with(resource))
@@ -186,7 +189,7 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted() {
+async fn nothing_is_allocated_while_the_webhook_is_unreachable_or_untrusted() {
     let server = start_server().await;
     create_pool(&server, &json!({"addresses": [POOL]})).await;
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
@@ -194,8 +197,8 @@ async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted(
     until_pool_applies(&server, &server.namespace).await;
     webhook.process.kill().await.unwrap();
     let plain = json!({"ports": [{"port": 80}]});
-    let (code, created) = create(&server, "while-unreachable", &plain, "").await;
-    assert_eq!((code, is_in_pool(&created)), (201, false), "{created}");
+    let (code, created) = create(&server, "web", &plain, "").await;
+    assert!(code == 500 && created.to_string().contains("failed calling webhook"), "{created}");
     // This webhook's certificate comes from a CA that the API server does not trust.
     let dir = tempfile::tempdir().unwrap();
     service_tls::CertificateAuthority::load_or_generate(dir.path()).unwrap();
@@ -203,17 +206,13 @@ async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted(
     let files = [file("tls-cert-file", "ca.crt"), file("tls-private-key-file", "ca.key")];
     let untrusted_webhook = Webhook::start(&server, Account::Webhook, &[&files[0], &files[1]]).await;
     configure(&server, &untrusted_webhook).await;
-    let (code, created) = create(&server, "while-untrusted", &plain, "").await;
-    assert_eq!((code, is_in_pool(&created)), (201, false), "{created}");
+    let (code, created) = create(&server, "web", &plain, "").await;
+    assert!(code == 500 && created.to_string().contains("failed calling webhook"), "{created}");
     untrusted_webhook.process.terminate().await.unwrap();
     // Start the webhook again, with another CA and on another port.
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;
     until_pool_applies(&server, &server.namespace).await;
-    // Neither the API server nor the webhook changes an address that was allocated in the meantime.
-    let labels = json!({"metadata": {"labels": {"a": "b"}}});
-    let kept = server.send("PATCH", &format!("{SERVICES}/while-unreachable"), &labels).await.unwrap();
-    assert!(!is_in_pool(&kept), "{kept}");
     webhook.process.terminate().await.unwrap();
     server.stop().await.unwrap();
 }

@@ -61,7 +61,6 @@ main         10.96.0.0/24  Ready  1/16        0/238
 NODEPORTRANGE  PORTS        ROLE     LOWER USED  UPPER USED
 kubernetes     30000-32767  Dynamic  0/86        1/2682
 
-ServiceCIDR main (10.96.0.0/24) cannot be removed: it is used by shop/web (10.96.0.9).
 With 10.100.0.0/16: 0/256 of the lower band and 0/65278 of the upper band are used.
 With 10.100.0.0/16: 1 would be out of range: shop/web (10.96.0.9).
 ";

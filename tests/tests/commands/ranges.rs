@@ -102,3 +102,66 @@ async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     );
     server.stop().await.unwrap();
 }
+
+/// Runs a command with `args`, and returns its output with single spaces between the words.
+async fn words(args: &[&str]) -> String {
+    let output = clean_command(BINARY).args(args).output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[tokio::test]
+async fn ranges_reports_a_cluster_that_moves_to_a_new_range() {
+    let stored = |version: &str, kind: &str, namespace: &str, name: &str, spec: Value| json!({"apiVersion": version, "kind": kind, "metadata": {"namespace": namespace, "name": name, "uid": name}, "spec": spec});
+    let cidr = |name, cidr| stored("networking.k8s.io/v1", "ServiceCIDR", "", name, json!({"cidrs": [cidr]}));
+    let container = json!({"name": "c", "args": ["run", "--service-node-port-range", "20000-22767"]});
+    let pool =
+        json!({"addresses": ["0.0.0.0/0", "::/0"], "nodePorts": [{"firstPort": 20000, "lastPort": 22767}]});
+    let dns =
+        json!({"type": "NodePort", "clusterIP": "10.96.0.10", "ports": [{"port": 53, "nodePort": 20080}]});
+    let mut objects = vec![
+        cidr("kubernetes", "10.96.0.0/24"),
+        cidr("new", "10.112.0.0/28"),
+        stored("service-control-plane.io/v1alpha1", "ServicePool", "", "cluster", pool),
+        stored("v1", "Service", "kube-system", "dns", dns),
+    ];
+    objects[0]["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+    for host in 1..=12 {
+        let (namespace, spec) =
+            (if host > 2 { "shop" } else { "bank" }, json!({"clusterIP": format!("10.112.0.{host}")}));
+        objects.push(stored("v1", "Service", namespace, &format!("s{host}"), spec));
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let run = async |objects: &[Value], args: &[&str]| {
+        std::fs::write(&file, json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string())
+            .unwrap();
+        words(&[args, &["-f", file.path().to_str().unwrap()]].concat()).await
+    };
+    let assumed = run(&objects, &["ranges"]).await;
+    assert!(
+        assumed.contains("range is 20000-32767")
+            && !assumed.contains("Outside every")
+            && !assumed.contains("is in no"),
+        "{assumed}"
+    );
+
+    let template = json!({"template": {"spec": {"containers": [container]}}});
+    objects.push(stored("apps/v1", "Deployment", "kube-system", "service-ledger", template));
+    let users = "12 of 14 IPv4 addresses are used. Largest users: shop (10), bank (2).";
+    let text = run(&objects, &["ranges"]).await;
+    for expected in [
+        "cluster nodePorts 1/86 0/2682 0 0 2767",
+        &format!("ServiceCIDR new (10.112.0.0/28) is filling: {users}"),
+        "ServiceCIDR kubernetes (10.96.0.0/24) cannot be removed: it is used by kube-system/dns (10.96.0.10).",
+        "taken from Deployment kube-system/service-ledger",
+    ] {
+        assert!(text.contains(expected), "{expected} is not in {text}");
+    }
+    assert!(!text.contains("/28) cannot be removed") && !text.contains("is in no"), "{text}");
+    for (args, expected) in
+        [(["explain", "servicepool", "cluster"], users), (["explain", "node-port", "20080"], "lower band")]
+    {
+        let text = run(&objects, &args).await;
+        assert!(text.contains(expected), "{expected} is not in {text}");
+    }
+}

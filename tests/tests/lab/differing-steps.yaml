@@ -6,10 +6,15 @@
 
 # L5, L8: the message continues. Code, reason and field are as recorded.
 nodeport-explicit-collision:
+  2:
+    - {op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}
+    - extend: /expect/body/message
+    - extend: /expect/body/details/causes/0/message
+  1: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}]
+nodeport-bands-exhaustion:
   2: &longer-message
     - extend: /expect/body/message
     - extend: /expect/body/details/causes/0/message
-nodeport-bands-exhaustion: {2: *longer-message}
 nodeport-small-range-no-bands: {6: *longer-message, 9: *longer-message}
 range-27-bands: {29: *longer-message}
 range-28-exhaustion: {13: *longer-message}
@@ -37,6 +42,7 @@ hcnp-collides-with-own-nodeport:
             - {field: spec.healthCheckNodePort, reason: FieldValueInvalid, message: 'Invalid value: 30080: provided port is already allocated'}
 hcnp-explicit:
   2:
+    - {op: add, path: /expect/warnings, value: ["$prefix:node port 30011 is already used by"]}
     - *invalid
     - op: replace
       path: /expect/body
@@ -48,6 +54,7 @@ hcnp-explicit:
           name: c
           causes:
             - {field: spec.healthCheckNodePort, reason: FieldValueInvalid, message: 'Invalid value: 30011: provided port is already allocated'}
+  1: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30011 is already used by"]}]
 hcnp-out-of-range:
   0:
     - *invalid
@@ -146,6 +153,7 @@ servicecidr-explicit-from-added:
     - op: replace
       path: /expect/body/details/causes/0/message
       value: 'Invalid value: ["10.200.0.255"]: failed to allocate IP 10.200.0.255: provided IP cannot be allocated to a Service; the usable addresses of 10.200.0.0/24 are 10.200.0.1 to 10.200.0.254'
+  4: [{op: add, path: /expect/warnings, value: ["$prefix:cluster IP 10.200.0.5 is already used by"]}]
 
 # L10: the error is about the name.
 valid-names:
@@ -160,6 +168,7 @@ valid-names:
 # L11: a dry run returns allocatable values, and fails as the real request would.
 dry-run-create:
   4:
+    - {op: add, path: /expect/warnings, value: ["$prefix:cluster IP 10.96.0.10 is already used by"]}
     - *invalid
     - op: replace
       path: /expect/body
@@ -197,6 +206,7 @@ dry-run-nodeport:
           name: f
           causes:
             - {field: 'spec.ports[0].nodePort', reason: FieldValueInvalid, message: 'Invalid value: 80: provided port is not in the valid range. The range of valid ports is 30000-32767'}
+  4: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}]
 range-full-dry-run:
   5:
     - {op: replace, path: /expect/code, value: 500}
@@ -358,3 +368,30 @@ eps-port-named-to-number:
     - {op: remove, path: /expectObjects/0/items/0/endpoints/1}
     - {op: remove, path: /expectObjects/0/items/1/endpoints/0}
     - {op: replace, path: /writes, value: {endpointslices: {update: 2}}}
+
+# L38: a warning says who has the value.
+clusterip-dual-second-taken:
+  1: [{op: add, path: /expect/warnings, value: ["$prefix:cluster IP fd00:10:96::10 is already used by"]}]
+clusterip-explicit-collision-auto:
+  1: [{op: add, path: /expect/warnings, value: ["$prefix:cluster IP "]}]
+clusterip-explicit-collision:
+  1: [{op: add, path: /expect/warnings, value: ["$prefix:cluster IP 10.96.0.10 is already used by"]}]
+clusterip-kubernetes-address:
+  0: [{op: add, path: /expect/warnings, value: ["$prefix:cluster IP 10.96.0.1 is already used by"]}]
+clusterip-to-nodeport:
+  5: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}]
+dry-run-update-delete:
+  6: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}]
+ipaddress-blocks-service:
+  1: [{op: add, path: /expect/warnings, value: ["$prefix:cluster IP 10.96.0.50 is already used by"]}]
+lb-alloc-false-explicit:
+  1: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}]
+namespaces-same-name:
+  3: [{op: add, path: /expect/warnings, value: ["$prefix:cluster IP 10.96.0.20 is already used by"]}]
+nodeport-change-by-put:
+  3: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}]
+nodeport-collision-auto:
+  1: [{op: add, path: /expect/warnings, value: ["$prefix:node port "]}]
+nodeport-update-collision:
+  2: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}]
+  3: [{op: add, path: /expect/warnings, value: ["$prefix:node port 30080 is already used by"]}]

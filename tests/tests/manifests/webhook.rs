@@ -46,19 +46,20 @@ fn the_configurations_point_to_the_webhook() {
     let validating: ValidatingWebhookConfiguration = object(CONFIGURATION, "ValidatingWebhookConfiguration");
     assert_eq!(mutating.metadata.name.as_ref(), Some(&args.webhook_configuration));
     assert_eq!(validating.metadata.name.as_ref(), Some(&args.webhook_configuration));
-    let [mutate] = &mutating.webhooks.unwrap()[..] else { panic!() };
+    let [mutate, system] = &mutating.webhooks.unwrap()[..] else { panic!() };
     let [validate, labels] = &validating.webhooks.unwrap()[..] else { panic!() };
-    for (client, failure, effects, path) in [
-        (&mutate.client_config, &mutate.failure_policy, &mutate.side_effects, "/mutate"),
-        (&validate.client_config, &validate.failure_policy, &validate.side_effects, "/validate"),
-        (&labels.client_config, &labels.failure_policy, &labels.side_effects, "/validate"),
+    for (client, failure, effects, path, expected) in [
+        (&mutate.client_config, &mutate.failure_policy, &mutate.side_effects, "/mutate", "Fail"),
+        (&system.client_config, &system.failure_policy, &system.side_effects, "/mutate", "Ignore"),
+        (&validate.client_config, &validate.failure_policy, &validate.side_effects, "/validate", "Fail"),
+        (&labels.client_config, &labels.failure_policy, &labels.side_effects, "/validate", "Ignore"),
     ] {
         let service = client.service.as_ref().unwrap();
         assert_eq!(
             (&service.namespace, &service.name, service.path.as_deref()),
             (&namespace, &name, Some(path))
         );
-        assert_eq!((failure.as_deref(), effects.as_str()), (Some("Ignore"), "NoneOnDryRun"));
+        assert_eq!((failure.as_deref(), effects.as_str()), (Some(expected), "NoneOnDryRun"));
     }
     let port = &service.spec.unwrap().ports.unwrap()[0];
     let container = &deployment().spec.template.spec.unwrap().containers[0];

@@ -16,7 +16,7 @@ use crate::pools::{Key, PoolId, Value, keys_of_kind};
 const BANDS: [Band; 2] = [Band::Upper, Band::Lower];
 
 impl<R: Rng> Chooser<'_, R> {
-    /// A random free value of the pool. The pool's own bands apply, not the bands of the ranges that contain the pool.
+    /// A random free value of the pool. The pool's bands apply; see [`Parts`].
     pub(super) fn free_pool_value(
         &mut self,
         wanted: Wanted<'_>,
@@ -25,9 +25,8 @@ impl<R: Rng> Chooser<'_, R> {
     ) -> Option<Value> {
         let kind = wanted.kind();
         let parts = self.pools.parts.get(&kind)?;
-        let segments = wanted.ranges().all_segments(kind);
         BANDS.into_iter().find_map(|band| {
-            let intervals = parts.pool_intervals(pool, &segments, band, self.share);
+            let intervals = parts.pool_intervals(pool, wanted.ranges(), band, self.share);
             Value::from_key(kind, pick::uniform(&intervals, skip, self.rng)?)
         })
     }
@@ -47,7 +46,7 @@ impl<R: Rng> Chooser<'_, R> {
         skip.sort_unstable();
         BANDS.into_iter().find_map(|band| {
             let segments = wanted.ranges().band_segments(kind, band);
-            let intervals = parts.shared_intervals(&segments, is_shared_pool, self.share);
+            let intervals = parts.shared_intervals(wanted.ranges(), &segments, is_shared_pool, self.share);
             Value::from_key(kind, pick::uniform(&intervals, &skip, self.rng)?)
         })
     }
@@ -68,7 +67,9 @@ impl<R: Rng> Chooser<'_, R> {
             .cooling_in(pool)
             .flat_map(|cooling| cooling.past_cool_down(kind, self.now))
             .chain(no_longer_reserved)
-            .filter(|key| parts.is_in_share(*key, self.share) && skip.binary_search(key).is_err())
+            .filter(|key| {
+                parts.is_in_share(*key, wanted.ranges(), self.share) && skip.binary_search(key).is_err()
+            })
             .filter_map(|key| Value::from_key(kind, key))
             .find(|value| {
                 !self.pools.is_held(*value) && wanted.is_free(*value) && self.is_permitted(wanted, *value)

@@ -24,9 +24,6 @@ pub struct Hints {
     pub unconfirmed: Vec<Value>,
     /// Addresses that are still allocated to a deleted Service of the same name. The caller can transfer them to this Service.
     pub inherited: Vec<Value>,
-    /// True if the Service will never be stored. The API server may then leak its values, so they are chosen from outside all pools
-    /// if possible.
-    pub disposable: bool,
 }
 
 impl Hints {
@@ -63,5 +60,4 @@ pub(super) static NO_HINTS: Hints = Hints {
     leaked: Vec::new(),
     unconfirmed: Vec::new(),
     inherited: Vec::new(),
-    disposable: false,
 };

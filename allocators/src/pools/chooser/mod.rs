@@ -32,9 +32,7 @@ use self::hints::NO_HINTS;
 use self::shortage::Failure;
 use self::wanted::Wanted;
 use super::ports::{Fit, ServicePorts};
-use super::{
-    Key, Membership, PoolId, PoolRefusal, Pools, Seconds, Selection, Share, Value, is_system_service,
-};
+use super::{Key, Membership, PoolId, PoolRefusal, Pools, Seconds, Selection, Share, Value};
 use crate::error::{AddressError, ChoiceError};
 use crate::ip::AddressLedger;
 use crate::plan::Source;
@@ -104,6 +102,13 @@ impl<'a, R: Rng> Chooser<'a, R> {
         Self { hints, ..self }
     }
 
+    /// If `is_exempt` is true, treats the Service as a [system Service](super::is_system_service), which no pool rejects.
+    #[must_use]
+    pub fn exempt_if(mut self, is_exempt: bool) -> Self {
+        self.selection.is_exempt = is_exempt;
+        self
+    }
+
     /// Leaves the checking of requested values to the caller; see [`Source::checks_requests`].
     #[must_use]
     pub fn trusting_requests(self) -> Self {
@@ -123,9 +128,6 @@ impl<'a, R: Rng> Chooser<'a, R> {
     /// Chooses one value. Returns `None` if the ranges are full, and an error if the remaining values are withheld from the Service.
     fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, Failure> {
         let skip_lists = self.hints.skip_lists(wanted);
-        if self.hints.disposable {
-            return Ok(self.choose_disposable(wanted, &skip_lists[0]));
-        }
         if let Some(value) = self.reserved_value(wanted)? {
             return Ok(Some(value));
         }
@@ -134,7 +136,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
                 return Ok(Some(value));
             }
             let shortage = self.pool_shortage(wanted, pool);
-            if !self.pools.allows_fallback(pool) && !is_system_service(&self.service) {
+            if !self.pools.allows_fallback(pool) && !self.selection.is_system(&self.service) {
                 return self.choose_without_fallback(wanted, pool, shortage).map(Some);
             }
             self.record_shortage(shortage);
@@ -146,13 +148,6 @@ impl<'a, R: Rng> Chooser<'a, R> {
             return Err(self.record_failure(None, shortage));
         }
         Ok(chosen)
-    }
-
-    /// Chooses for a Service that will not be stored. The value may leak, so it comes from a pool only if no value outside the pools is
-    /// free.
-    fn choose_disposable(&mut self, wanted: Wanted<'_>, skip: &[Key]) -> Option<Value> {
-        self.free_shared_value(wanted, skip, |_| false)
-            .or_else(|| self.free_shared_value(wanted, skip, |_| true))
     }
 
     fn choose_from_pool(

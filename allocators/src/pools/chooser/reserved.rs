@@ -9,7 +9,7 @@ use rand::Rng;
 use super::wanted::Reuse;
 use super::{Chooser, Failure, Shortage, Wanted};
 use crate::pools::ports::Fit;
-use crate::pools::{Kind, PoolId, PoolRefusal, Value, is_system_service};
+use crate::pools::{Kind, PoolId, PoolRefusal, Value};
 
 /// A value that is reserved for the Service, and that the plan does not have yet.
 struct Candidate {
@@ -34,7 +34,7 @@ impl<R: Rng> Chooser<'_, R> {
             if tied.is_available {
                 return Ok(Some(tied.value));
             }
-            return if is_system_service(&self.service) { Ok(None) } else { Err(self.reject(&tied)) };
+            return if self.selection.is_system(&self.service) { Ok(None) } else { Err(self.reject(&tied)) };
         }
         let (available, in_use): (Vec<_>, Vec<_>) = self
             .pools
@@ -43,7 +43,7 @@ impl<R: Rng> Chooser<'_, R> {
             .partition(|candidate| candidate.is_available);
         let chosen =
             self.shared_between_protocols(wanted, &available).or_else(|| self.best_fit(wanted, &available));
-        if chosen.is_some() || is_system_service(&self.service) {
+        if chosen.is_some() || self.selection.is_system(&self.service) {
             return Ok(chosen);
         }
         match in_use.iter().find(|candidate| candidate.fit != Fit::BelongsToOtherPort) {

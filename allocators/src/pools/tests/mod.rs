@@ -6,6 +6,7 @@ mod policy;
 mod reservations;
 mod rules;
 mod sequences;
+mod wide;
 
 use k8s_openapi::api::core::v1::Service;
 use rand::SeedableRng as _;

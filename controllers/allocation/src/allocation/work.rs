@@ -28,7 +28,7 @@ impl Queues {
     pub(crate) fn ledger_changed(&self, changes: &Changes) {
         let event = if changes.ranges { Event::RangesOrPools } else { Event::UsageChanged };
         for (controller, queue) in &self.0 {
-            if matches!(controller, Controller::PortRanges | Controller::Pools) {
+            if *controller == Controller::PortRanges {
                 if changes.ranges || changes.usage {
                     // A new range is reconciled immediately, because nothing protects it from deletion until it has its finalizer.
                     let urgency = if changes.ranges { Urgency::Now } else { Urgency::Debounced };
@@ -36,10 +36,21 @@ impl Queues {
                 }
                 continue;
             }
-            for (service, (event, object)) in &changes.services {
-                queue.enqueue(
-                    WorkItem::new(key(*controller, service), Urgency::Now, *event).about(object.as_ref()),
-                );
+            if *controller == Controller::Pools {
+                let urgency = if changes.ranges { Urgency::Now } else { Urgency::Debounced };
+                for pool in &changes.pools {
+                    self.enqueue(
+                        Key::new(*controller, &Text::default(), &pool.as_str().into()),
+                        urgency,
+                        event,
+                    );
+                }
+            } else {
+                for (service, (event, object)) in &changes.services {
+                    queue.enqueue(
+                        WorkItem::new(key(*controller, service), Urgency::Now, *event).about(object.as_ref()),
+                    );
+                }
             }
             if changes.ranges {
                 self.enqueue_everything(*controller, Urgency::Debounced, event);

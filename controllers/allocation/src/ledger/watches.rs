@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use kube::{Client, ResourceExt as _};
 use service_allocators::ServiceKey;
+use service_allocators::pools::required_pool;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use tokio_util::sync::CancellationToken;
 
@@ -41,6 +42,8 @@ struct Handlers<K> {
     /// The cached objects and their resource versions. Only Services, IPAddresses and NodePorts have a version; other kinds have 0.
     cached: fn(&LedgerCache) -> HashMap<ObjectKey, u64>,
     set: fn(&mut LedgerCache, K),
+    /// Sets all objects of a list at its end, for a kind whose every change rebuilds an index. Without it, `set` gets each object.
+    set_list: Option<fn(&mut LedgerCache, Vec<K>)>,
     /// Removes an object. The last argument is the resource version at which the object is known to be gone.
     remove: fn(&mut LedgerCache, &ObjectKey, Option<u64>),
     /// Marks the cached objects as awaiting the list, so that any version replaces them.
@@ -48,8 +51,7 @@ struct Handlers<K> {
 }
 
 /// A list in progress.
-#[derive(Default)]
-struct ListProgress {
+struct ListProgress<K> {
     /// The objects that were cached when the list began.
     before: HashMap<ObjectKey, u64>,
     listed: HashSet<ObjectKey>,
@@ -57,6 +59,20 @@ struct ListProgress {
     older: usize,
     /// Whether the list follows a restore of etcd that set resource versions back.
     restored: bool,
+    /// The objects that wait for [`Handlers::set_list`].
+    objects: Vec<K>,
+}
+
+impl<K> Default for ListProgress<K> {
+    fn default() -> Self {
+        Self {
+            before: HashMap::new(),
+            listed: HashSet::new(),
+            older: 0,
+            restored: false,
+            objects: Vec::new(),
+        }
+    }
 }
 
 /// Keeps `ledger` up to date until `shutdown`. The caller must poll the returned future, which runs the watches and
@@ -119,6 +135,7 @@ fn services() -> Handlers<Trimmed<Service>> {
             cache.services().map(|(key, cached)| (name(key), cached.version)).collect()
         },
         set: |cache, Trimmed(service)| cache.set_service(&service, now()),
+        set_list: None,
         remove: |cache, (namespace, name), version| {
             cache.service_deleted(&ServiceKey::new(namespace.as_str(), name.as_str()), version, now());
         },
@@ -130,8 +147,13 @@ fn namespaces() -> Handlers<Namespace> {
     Handlers {
         cached: |cache| cluster_scoped(cache.namespaces()),
         set: |cache, namespace| {
+            cache.set_required_pool(
+                &namespace.name_any(),
+                required_pool(namespace.metadata.annotations.as_ref()),
+            );
             cache.set_namespace(namespace.name_any(), namespace.metadata.labels.unwrap_or_default());
         },
+        set_list: None,
         remove: |cache, (_, name), _| cache.remove_namespace(name),
         begin_list: |_| {},
     }
@@ -141,6 +163,7 @@ fn addresses() -> Handlers<Trimmed<IPAddress>> {
     Handlers {
         cached: |cache| records(cache, RecordKind::Address),
         set: |cache, Trimmed(address)| cache.set_address(&address, now()),
+        set_list: None,
         remove: |cache, (_, name), version| cache.record_deleted(RecordKind::Address, name, version, now()),
         begin_list: |cache| cache.begin_record_list(RecordKind::Address),
     }
@@ -150,6 +173,7 @@ fn cidrs() -> Handlers<ServiceCIDR> {
     Handlers {
         cached: |cache| cluster_scoped(cache.cidrs().keys().map(String::as_str)),
         set: |cache, cidr| cache.set_cidr(&cidr),
+        set_list: Some(|cache, cidrs| cache.set_cidrs(&cidrs)),
         remove: |cache, (_, name), _| cache.remove_cidr(name),
         begin_list: |_| {},
     }
@@ -159,6 +183,7 @@ fn ports() -> Handlers<NodePort> {
     Handlers {
         cached: |cache| records(cache, RecordKind::Port),
         set: |cache, port| cache.set_port(&port, now()),
+        set_list: None,
         remove: |cache, (_, name), version| cache.record_deleted(RecordKind::Port, name, version, now()),
         begin_list: |cache| cache.begin_record_list(RecordKind::Port),
     }
@@ -168,6 +193,7 @@ fn port_ranges() -> Handlers<NodePortRange> {
     Handlers {
         cached: |cache| cluster_scoped(cache.port_ranges().keys().map(String::as_str)),
         set: |cache, range| cache.set_port_range(&range),
+        set_list: Some(|cache, ranges| cache.set_port_ranges(&ranges)),
         remove: |cache, (_, name), _| cache.remove_port_range(name),
         begin_list: |_| {},
     }
@@ -177,6 +203,7 @@ fn pools() -> Handlers<ServicePool> {
     Handlers {
         cached: |cache| cluster_scoped(cache.pools().keys().map(String::as_str)),
         set: LedgerCache::set_pool,
+        set_list: Some(LedgerCache::set_pools),
         remove: |cache, (_, name), _| cache.remove_pool(name),
         begin_list: |_| {},
     }
@@ -211,7 +238,7 @@ impl SharedState {
         &self,
         handlers: &Handlers<K>,
         event: WatchEvent<Lenient<K>>,
-        list: &mut Option<ListProgress>,
+        list: &mut Option<ListProgress<K>>,
         guard: &Guard,
     ) {
         match event {
@@ -224,9 +251,12 @@ impl SharedState {
                 list.get_or_insert_default().restored = true;
             }
             WatchEvent::ListEnds => {
-                let ListProgress { listed, older, restored, .. } = list.take().unwrap_or_default();
+                let ListProgress { listed, older, restored, objects, .. } = list.take().unwrap_or_default();
                 let version = guard.resource_version();
                 self.ledger.with(|cache| {
+                    if let Some(set_list) = handlers.set_list.filter(|_| !objects.is_empty()) {
+                        set_list(cache, objects);
+                    }
                     for name in (handlers.cached)(cache).keys().filter(|name| !listed.contains(name)) {
                         (handlers.remove)(cache, name, version);
                     }
@@ -245,8 +275,10 @@ impl SharedState {
                     list.older += usize::from(list.before.get(&name).is_some_and(|cached| version < *cached));
                     list.listed.insert(name);
                 }
-                if let Read::Whole(whole) = object.read {
-                    self.ledger.with(|cache| (handlers.set)(cache, *whole));
+                let Read::Whole(whole) = object.read else { return };
+                match list {
+                    Some(list) if handlers.set_list.is_some() => list.objects.push(*whole),
+                    _ => self.ledger.with(|cache| (handlers.set)(cache, *whole)),
                 }
             }
             WatchEvent::Gone(object) => {

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
 use super::claims::{Claims, MAX_OVERTAKEN};
 use super::decide::{Decision, Input, WaitReason};
+use super::duplicate;
 use super::review::{Change, Stage};
 use crate::ledger::{LONGEST_REQUEST, LedgerCache, SLOW_RELEASE};
 
@@ -32,7 +33,21 @@ pub(super) const MIN_CALL_TIME: Duration = Duration::from_millis(500);
 /// claim expires at the end of its turn, other Services get this long to take its values before a retry claims them again.
 const HEAD_START: Duration = Duration::from_millis(200);
 
-pub(super) type Labels = BTreeMap<String, String>;
+/// The parts of a namespace that a decision depends on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct NamespaceState {
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) required_pool: Option<String>,
+}
+
+impl NamespaceState {
+    fn cached(cache: &LedgerCache, name: &str) -> Self {
+        Self {
+            labels: cache.labels(name).clone(),
+            required_pool: cache.required_pool(name).map(str::to_owned),
+        }
+    }
+}
 
 /// A request that awaits its decision.
 #[derive(Debug, Clone)]
@@ -41,12 +56,12 @@ pub(super) struct Job {
     pub(super) change: Arc<Change>,
     pub(super) arrived: Instant,
     pub(super) deadline: Instant,
-    /// The labels of the namespace, once they have been read from the API server.
-    pub(super) namespace: Option<Labels>,
+    /// The namespace, once it has been read from the API server.
+    pub(super) namespace: Option<NamespaceState>,
     /// The version of the Service that was cached when a read from the API server last showed the request to be still valid.
     pub(super) checked_version: u64,
-    /// Whether the Service was written after the request read it. The API server will allocate values for the request, but cannot store
-    /// the result.
+    /// Whether the Service was written after the request read it. The API server cannot store such an update. Such a create is a
+    /// duplicate, which the module `duplicate` describes.
     pub(super) is_superseded: bool,
 }
 
@@ -63,6 +78,7 @@ impl Job {
         (self.stage == Stage::Mutate
             && self.change.old.is_none()
             && !self.is_superseded
+            && cache.has_rules()
             && version > self.checked_version)
             .then_some(version)
     }
@@ -115,9 +131,9 @@ impl Job {
     }
 }
 
-/// A tentative decision. It becomes final if the namespace's labels were current and no other replica claimed the same values first.
+/// A tentative decision. It becomes final if the cached namespace was current and no other replica claimed the same values first.
 pub(super) struct Attempt {
-    pub(super) namespace: Labels,
+    pub(super) namespace: NamespaceState,
     pub(super) decision: Decision,
     pub(super) claim: Option<Claim>,
     /// Whether the request waits to be decided again, instead of getting this decision.
@@ -195,12 +211,19 @@ impl Attempt {
         hints.preferred =
             [change.withdrawn.values.clone(), job.inherited(&earlier, cache, at), in_pools, retried].concat();
         hints.rolled_back = outside_pools;
-        // The values of a superseded request are disposable, because they will never be stored.
-        hints.disposable = job.is_superseded;
         let is_rejected = job.is_superseded && change.old.is_some();
+        let is_duplicate = job.is_superseded && change.old.is_none();
         let namespace =
-            job.namespace.as_ref().unwrap_or_else(|| cache.labels(change.key.namespace())).clone();
-        let input = Input { cache, change, namespace: &namespace, hints: &hints, now: time.as_second() };
+            job.namespace.clone().unwrap_or_else(|| NamespaceState::cached(cache, change.key.namespace()));
+        let required_pool = namespace.required_pool.as_deref();
+        let input = Input {
+            cache,
+            change,
+            namespace: &namespace.labels,
+            required_pool,
+            hints: &hints,
+            now: time.as_second(),
+        };
         let mut decision =
             if is_rejected && job.stage == Stage::Validate && Instant::now() + MIN_CALL_TIME > job.deadline {
                 // The API server may ignore a rejection that comes this late. The update's values would then leak, although the Lease
@@ -211,6 +234,11 @@ impl Attempt {
             } else {
                 input.decide(job.stage, share, &mut rand::rng())
             };
+        if is_duplicate {
+            decision = duplicate::restrict(decision, change, cache, &hints.leaked);
+        }
+        // The API server will leak these values, so they are claimed like those of an update that has conflicted.
+        let will_leak = is_duplicate && chooses_from_a_pool(&decision, cache);
 
         // A request whose pool is full normally waits for the cache before it takes a value from elsewhere. An update that has already
         // lost to another write skips that wait. Otherwise it could lose again during every wait.
@@ -237,10 +265,12 @@ impl Attempt {
             seen: cache.releases.seen,
             service: change.key.clone(),
             values: decision.claim.clone(),
-            base: change.base(),
+            base: if will_leak { Some(0) } else { change.base() },
             outcome: if is_rejected {
                 Outcome::Rejected
-            } else if input.is_expected_to_fail() {
+            } else if will_leak {
+                Outcome::Conflicted
+            } else if is_duplicate || input.is_expected_to_fail() {
                 Outcome::ExpectedToFail
             } else {
                 Outcome::Unknown

@@ -18,13 +18,13 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
-use service_allocators::pools::Share;
+use service_allocators::pools::{Share, required_pool};
 use service_client::error::with_causes;
 use service_client::status::request_error_of;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::attempt::{API_WAIT, Attempt, Job, Labels, MIN_CALL_TIME, attempt};
+use super::attempt::{API_WAIT, Attempt, Job, MIN_CALL_TIME, NamespaceState, attempt};
 use super::claims::Claims;
 use super::decide::Decision;
 use super::metrics::WebhookMetrics;
@@ -106,13 +106,16 @@ impl Batcher {
             let attempts = attempt(cache, &mut self.claims.lock(), share, jobs.iter().copied());
             (attempts, cache.pool_state().selects_namespaces())
         });
-        let unread = jobs.iter().filter(|job| needs_namespace_labels && job.namespace.is_none());
+        // Any namespace may require a pool, even if there is none yet.
+        let unread = jobs
+            .iter()
+            .filter(|job| (needs_namespace_labels || job.change.allocates) && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
         // While the Lease is failing, requests do not wait for the publication of a conflict.
         let must_publish = self.claims.lock().must_publish && (jobs.is_empty() || !self.is_isolated);
         let must_exchange = must_publish || attempts.iter().any(Attempt::needs_exchange);
         let (namespaces, was_isolated) = (self.namespaces.clone(), self.is_isolated);
-        let (labels, ()) = tokio::join!(read_labels(&namespaces, unread, deadline), async {
+        let (read, ()) = tokio::join!(read_namespaces(&namespaces, unread, deadline), async {
             if must_exchange {
                 self.exchange(deadline).await;
             }
@@ -122,10 +125,10 @@ impl Batcher {
         let mut pause = RETRY_INTERVAL;
         for ((mut job, reply), mut attempt) in queued.into_iter().zip(attempts) {
             let Change { key, withdrawn, .. } = &*job.change;
-            let current_labels = job
+            let current = job
                 .namespace
-                .get_or_insert_with(|| labels.get(key.namespace()).unwrap_or(&attempt.namespace).clone());
-            let is_relabelled = *current_labels != attempt.namespace;
+                .get_or_insert_with(|| read.get(key.namespace()).unwrap_or(&attempt.namespace).clone());
+            let has_namespace_changed = *current != attempt.namespace;
             // If the write of the Lease has just begun to fail, the claim was not compared with the other replicas' claims and could
             // collide with them. So the request is retried if it has time.
             let is_unchecked =
@@ -144,7 +147,7 @@ impl Batcher {
             // Sending a reply fails if the API server has stopped waiting for it, and that is harmless.
             if may_be_superseded {
                 let _ = reply.send(None);
-            } else if is_relabelled || is_contested || is_unchecked {
+            } else if has_namespace_changed || is_contested || is_unchecked {
                 pause = Duration::ZERO;
                 to_retry.push((job, reply));
             } else if attempt.must_wait {
@@ -236,16 +239,17 @@ impl Batcher {
     }
 }
 
-/// Reads the labels of namespaces from the API server. The cache may lag, because a namespace is often created or labelled just before its
-/// first Service. A namespace that cannot be read is left out, and the caller uses its cached labels.
-async fn read_labels(
+/// Reads namespaces from the API server. The cache may lag, because a namespace is often created, labelled or annotated just before its
+/// first Service. A namespace that cannot be read is left out, and the caller uses the cached one.
+async fn read_namespaces(
     api: &Api<Stored<Namespace>>,
     names: BTreeSet<String>,
     deadline: Instant,
-) -> BTreeMap<String, Labels> {
+) -> BTreeMap<String, NamespaceState> {
     let reads = names.into_iter().map(|name| async move {
         let Stored(namespace) = timeout_at(deadline, api.get(&name)).await.ok()?.ok()?;
-        Some((name, namespace.metadata.labels.unwrap_or_default()))
+        let required_pool = required_pool(namespace.metadata.annotations.as_ref()).map(str::to_owned);
+        Some((name, NamespaceState { labels: namespace.metadata.labels.unwrap_or_default(), required_pool }))
     });
     join_all(reads).await.into_iter().flatten().collect()
 }

@@ -6,7 +6,7 @@ use service_api::log_messages::SERVICE_REJECTED;
 use super::decide::{ChosenValue, Decision, Reason};
 use super::review::{Change, Stage, Verdict};
 
-/// Logs a decision. The level is info if it chose values, warned of a broken rule or rejected the request, and debug otherwise.
+/// Logs a decision. The level is info if it chose or admitted values, warned of a broken rule or rejected the request, and debug otherwise.
 pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {
     if !decision.descriptions.is_empty() {
         chosen_values(stage, change, decision);

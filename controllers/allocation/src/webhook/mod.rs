@@ -19,6 +19,8 @@ mod claim;
 mod claims;
 mod confirm;
 mod decide;
+mod duplicate;
+mod holders;
 mod log;
 mod metrics;
 mod patch;
@@ -34,7 +36,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use service_allocators::pools::{Hints, Seconds, Share, is_system_service};
+use service_allocators::pools::{Hints, Seconds, Share};
 use service_allocators::{NodePortRange, PortSharing, ServiceKey};
 use service_api::names::dns_label;
 use tokio::time::Instant;
@@ -95,8 +97,8 @@ impl Webhook {
     }
 
     /// Rejects a Service that cannot be decoded. It is admitted only if it is a system Service or the cluster has no rules.
-    fn decide_undecodable(&self, key: &ServiceKey, error: &str) -> Decision {
-        if is_system_service(key) || !self.ledger.with(|cache| cache.has_rules()) {
+    fn decide_undecodable(&self, key: &ServiceKey, is_system: bool, error: &str) -> Decision {
+        if is_system || !self.ledger.with(|cache| cache.has_rules()) {
             return Decision::default();
         }
         let message = format!(
@@ -119,7 +121,8 @@ impl Webhook {
         let is_namespace_invalid = !dns_label(namespace).is_empty();
         is_namespace_invalid
             || self.ledger.with(|cache| {
-                Input { cache, change, namespace: cache.labels(namespace), hints: &Hints::default(), now }
+                let (namespace, required_pool) = (cache.labels(namespace), cache.required_pool(namespace));
+                Input { cache, change, namespace, required_pool, hints: &Hints::default(), now }
                     .is_trivial(stage)
             })
     }
@@ -164,11 +167,11 @@ struct Request {
 }
 
 impl Request {
-    fn read(stage: Stage, body: &[u8]) -> Result<Self, Malformed> {
+    fn read(stage: Stage, body: &[u8], own_namespace: &str) -> Result<Self, Malformed> {
         let arrived = Instant::now();
         let mut hasher = DefaultHasher::new();
         (stage, body).hash(&mut hasher);
-        let (uid, subject) = review::read(stage, body)?;
+        let (uid, subject) = review::read(stage, body, own_namespace)?;
         Ok(Self { stage, uid, fingerprint: hasher.finish(), subject, arrived })
     }
 }

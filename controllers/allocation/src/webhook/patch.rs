@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 use service_allocators::pools::Value;
 
-/// The type of the condition, whose message lists the values. `manifests/webhook-strict` also uses this name.
+/// The type of the condition, whose message lists the values. `manifests/webhook/configuration.yaml` also uses this name.
 const CHOSEN: &str = "service-control-plane.io/Chosen";
 
 /// One operation of a JSON patch.

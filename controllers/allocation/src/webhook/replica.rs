@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Api, Client};
 use service_allocators::ServiceKey;
-use service_allocators::pools::is_system_service;
 use service_api::names::dns_label;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -19,10 +17,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::attempt::Job;
 use super::batch::{Batcher, MAX_BATCH_SIZE, Queued, RETRY_INTERVAL, call_deadline};
 use super::confirm::Confirmer;
-use super::decide::{Decision, Reason};
-use super::review::{Change, Malformed, Subject, Verdict};
-use super::{Request, Stage, Webhook};
-use crate::ledger::{LONGEST_REQUEST, version_of};
+use super::decide::Decision;
+use super::review::{Change, Malformed, Subject};
+use super::{Request, Stage, Webhook, duplicate, holders};
+use crate::ledger::version_of;
 use crate::objects::Stored;
 
 /// The kinds of object that define which values a Service may not use.
@@ -49,6 +47,8 @@ pub enum ReviewError {
 pub struct Replica {
     webhook: Webhook,
     client: Client,
+    /// The namespace of the webhook itself.
+    namespace: Arc<str>,
     confirmer: Arc<Confirmer>,
     queue: mpsc::Sender<Queued>,
 }
@@ -60,8 +60,8 @@ impl std::fmt::Debug for Replica {
 }
 
 impl Replica {
-    /// A replica that shares its claims in the Lease `namespace/lease`. The future makes the decisions; it has to be polled,
-    /// and ends when the last clone of the replica is dropped.
+    /// A replica that shares its claims in the Lease `namespace/lease`. No rule rejects the Services of that namespace. The future makes the
+    /// decisions; it has to be polled, and ends when the last clone of the replica is dropped.
     pub fn new(
         webhook: Webhook,
         client: Client,
@@ -80,19 +80,25 @@ impl Replica {
             share: webhook.share,
             is_isolated: false,
         };
-        (Self { webhook, client, confirmer, queue }, batcher.run(jobs))
+        (Self { webhook, client, namespace: namespace.into(), confirmer, queue }, batcher.run(jobs))
     }
 
     /// Responds to an AdmissionReview. `timeout` is how long the API server waits for the response.
     pub async fn review(&self, stage: Stage, body: &[u8], timeout: Duration) -> Result<Vec<u8>, ReviewError> {
-        let request = Request::read(stage, body)?;
+        let request = Request::read(stage, body, &self.namespace)?;
         let deadline = request.arrived + timeout * 7 / 10;
         let decision = match (self.webhook.cached_decision(&request), &request.subject) {
             (Some(decision), _) => decision,
-            (None, Subject::Change(change)) => self.decide_unless_stale(stage, change, deadline).await?,
-            (None, Subject::Undecodable { key, error }) => {
+            (None, Subject::Change(change)) => {
+                let mut decision = self.decide_unless_stale(stage, change, deadline).await?;
+                if stage == Stage::Mutate {
+                    holders::warn(&mut decision, change, &self.webhook.ledger, &self.client, deadline).await;
+                }
+                decision
+            }
+            (None, Subject::Undecodable { key, is_system, error }) => {
                 self.wait_for_caches(deadline).await?;
-                self.webhook.decide_undecodable(key, error)
+                self.webhook.decide_undecodable(key, *is_system, error)
             }
             (None, Subject::Other) => Decision::default(),
         };
@@ -188,7 +194,7 @@ impl Replica {
         let added = change.added(&change.new);
         change.old.is_some()
             && !change.dry_run
-            && !is_system_service(&change.key)
+            && !change.is_system
             && self.webhook.ledger.with(|cache| added.iter().any(|value| cache.is_in_a_pool(*value)))
     }
 
@@ -241,36 +247,21 @@ impl Replica {
     }
 
     async fn decide_superseded(&self, job: &Job) -> Result<Decision, ReviewError> {
-        if job.stage == Stage::Validate && job.change.old.is_none() {
-            return Ok(Decision::default());
-        }
         Ok(self.submit(Job { is_superseded: true, ..job.clone() }).await?.unwrap_or_default())
     }
 
     /// Decides a request to create a Service that already exists.
     ///
-    /// If the Service is recent, the request may be an apply or a PUT that lost the race to create it. The API server repeats such a
-    /// request as an update, and admission cannot distinguish it from a POST, so the request is admitted if possible.
-    ///
-    /// Otherwise the webhook itself returns the 409. If it left that to the API server, the server would first choose and allocate values
-    /// itself, and the webhook may already have given those values to another request.
+    /// The webhook never leaves the request unchanged for the API server to reject, because the server would first choose values without
+    /// regard to the rules. At the validating stage, the request has already broken a rule.
     async fn decide_duplicate(&self, job: &Job, existing: &Service) -> Result<Decision, ReviewError> {
-        let key = &job.change.key;
-        if is_system_service(key) {
-            return Ok(Decision::default());
+        let (change, ledger) = (&job.change, &self.webhook.ledger);
+        if job.stage == Stage::Mutate
+            && ledger.with(|cache| duplicate::may_be_decided(change, existing, cache, Timestamp::now()))
+        {
+            return self.decide_superseded(job).await;
         }
-        if may_be_newer_than_request(existing, Timestamp::now()) {
-            let decision = self.decide_superseded(job).await?;
-            if !decision.rejects() {
-                return Ok(decision);
-            }
-        }
-        let reasons = vec![Reason { value: None, pool: None, rule: "AlreadyExists" }];
-        Ok(Decision {
-            verdict: Verdict::AlreadyExists(key.name().to_owned()),
-            reasons,
-            ..Decision::default()
-        })
+        Ok(duplicate::rejection(change))
     }
 
     /// Reads a Service. Returns `None` if the read fails or times out, and `Some(None)` if the Service does not exist.
@@ -279,11 +270,4 @@ impl Replica {
         let found = timeout_at(call_deadline(deadline), services.get_opt(key.name())).await.ok()?.ok()?;
         Some(found.map(|Stored(service)| service))
     }
-}
-
-/// Whether the Service is so recent that it may have been created while the current request was in flight.
-fn may_be_newer_than_request(existing: &Service, now: Timestamp) -> bool {
-    let meta = &existing.metadata;
-    let is_recent = |created: &Time| now.duration_since(created.0).unsigned_abs() < LONGEST_REQUEST;
-    meta.deletion_timestamp.is_none() && meta.creation_timestamp.as_ref().is_some_and(is_recent)
 }

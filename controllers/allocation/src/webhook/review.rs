@@ -11,9 +11,11 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use service_allocators::ServiceKey;
-use service_allocators::pools::{self, values_of};
+use service_allocators::pools::{self, allocates, is_system_service, values_of};
 use service_api::address::{Family, parse_lenient};
-use service_api::service::{cluster_ip, families, fill_cluster_ips};
+use service_api::service::{
+    cluster_ip, families, fill_cluster_ips, prepare_create, prepare_update_keeping_node_ports,
+};
 
 use super::patch::{self, Operation, Withdrawn};
 use crate::ledger::version_of;
@@ -44,6 +46,7 @@ pub enum Stage {
 
 /// A create or update of a Service.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the request")]
 pub(super) struct Change {
     /// The name is empty if it is yet to be generated.
     pub(super) key: ServiceKey,
@@ -51,6 +54,13 @@ pub(super) struct Change {
     pub(super) new: Service,
     pub(super) old: Option<Service>,
     pub(super) dry_run: bool,
+    /// Whether it is a server-side apply.
+    pub(super) is_apply: bool,
+    /// Whether it is for a system Service, or one in the webhook's own namespace. The webhook may need those to start, so no rule rejects
+    /// them.
+    pub(super) is_system: bool,
+    /// Whether it certainly allocates a cluster IP or a node port.
+    pub(super) allocates: bool,
     pub(super) withdrawn: Withdrawn,
 }
 
@@ -67,11 +77,25 @@ impl Change {
         !matches!(required, 0 | u64::MAX) && self.base().is_some_and(|base| base != required)
     }
 
+    /// The Service after the steps that the API server takes before it allocates.
+    pub(super) fn prepared(&self) -> Service {
+        prepared(&self.new, self.old.as_ref())
+    }
+
     /// The cluster IPs and node ports of `service` that are not in `self.old`.
     pub(super) fn added(&self, service: &Service) -> Vec<pools::Value> {
         let held = self.old.as_ref().map(values_of).unwrap_or_default();
         values_of(service).into_iter().filter(|value| !held.contains(value)).collect()
     }
+}
+
+fn prepared(new: &Service, old: Option<&Service>) -> Service {
+    let mut prepared = new.clone();
+    match old {
+        Some(old) => prepare_update_keeping_node_ports(&mut prepared, old),
+        None => prepare_create(&mut prepared),
+    }
+    prepared
 }
 
 /// The outcome of an admission request.
@@ -98,6 +122,7 @@ pub(super) enum Subject {
     /// A create or update whose Service the webhook cannot decode. kube-apiserver did decode the Service, and may store it.
     Undecodable {
         key: ServiceKey,
+        is_system: bool,
         error: String,
     },
     /// Another resource, subresource or operation.
@@ -128,6 +153,13 @@ struct ReviewRequest<'a> {
     #[serde(borrow)]
     old_object: Option<&'a RawValue>,
     dry_run: Option<bool>,
+    options: Option<Options>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Options {
+    field_manager: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -144,24 +176,42 @@ impl ReviewRequest<'_> {
             && self.sub_resource.as_deref().unwrap_or_default().is_empty()
     }
 
-    fn subject(&self, stage: Stage) -> Subject {
+    /// Admission shows an apply that creates its Service as a create. Only the managed fields tell the two apart.
+    fn is_apply(&self, new: &Service) -> bool {
+        let manager = self.options.as_ref().and_then(|options| options.field_manager.as_ref());
+        let mut entries = new.metadata.managed_fields.iter().flatten();
+        entries.any(|entry| entry.operation.as_deref() == Some("Apply") && entry.manager.as_ref() == manager)
+    }
+
+    fn subject(&self, stage: Stage, own_namespace: &str) -> Subject {
         let (new, old) = match (&*self.operation, self.object, self.old_object) {
             _ if !self.is_for_service() => return Subject::Other,
             ("CREATE", Some(new), _) => (new, None),
             ("UPDATE", Some(new), Some(old)) => (new, Some(old)),
             _ => return Subject::Other,
         };
-        match self.change(stage, new, old) {
+        match self.change(stage, new, old, own_namespace) {
             Ok(change) => Subject::Change(Arc::new(change)),
             Err(error) => {
                 let namespace = self.namespace.clone().unwrap_or_default();
                 let name = self.name.clone().unwrap_or_default();
-                Subject::Undecodable { key: ServiceKey::new(namespace, name), error: error.to_string() }
+                let key = ServiceKey::new(namespace, name);
+                Subject::Undecodable {
+                    is_system: is_system(&key, own_namespace),
+                    key,
+                    error: error.to_string(),
+                }
             }
         }
     }
 
-    fn change(&self, stage: Stage, new: &RawValue, old: Option<&RawValue>) -> serde_json::Result<Change> {
+    fn change(
+        &self,
+        stage: Stage,
+        new: &RawValue,
+        old: Option<&RawValue>,
+        own_namespace: &str,
+    ) -> serde_json::Result<Change> {
         let decode = |raw: &RawValue| stored::from_slice::<Service>(raw.get().as_bytes());
         let mut new = decode(new)?;
         let old = old.map(decode).transpose()?.map(with_families);
@@ -172,8 +222,21 @@ impl ReviewRequest<'_> {
             Stage::Mutate => patch::withdraw(&mut new),
             Stage::Validate => Withdrawn::default(),
         };
-        Ok(Change { key, new, old, dry_run: self.dry_run.unwrap_or_default(), withdrawn })
+        Ok(Change {
+            dry_run: self.dry_run.unwrap_or_default(),
+            is_apply: self.is_apply(&new),
+            is_system: is_system(&key, own_namespace),
+            allocates: allocates(&prepared(&new, old.as_ref()), old.as_ref()),
+            key,
+            new,
+            old,
+            withdrawn,
+        })
     }
+}
+
+fn is_system(key: &ServiceKey, own_namespace: &str) -> bool {
+    is_system_service(key) || key.namespace() == own_namespace
 }
 
 /// Fills in the IP family fields of a Service that was stored before Kubernetes had dual stack. The API server does so too, but only
@@ -189,14 +252,14 @@ fn with_families(mut service: Service) -> Service {
     service
 }
 
-/// Decodes a review into its UID and its subject.
-pub(super) fn read(stage: Stage, body: &[u8]) -> Result<(String, Subject), Malformed> {
+/// Decodes a review into its UID and its subject. `own_namespace` is the namespace of the webhook.
+pub(super) fn read(stage: Stage, body: &[u8], own_namespace: &str) -> Result<(String, Subject), Malformed> {
     let review: Review<'_> = serde_json::from_slice(body)?;
     if review.api_version != API_VERSION {
         return Err(Malformed::Version(review.api_version));
     }
     let request = review.request.ok_or(Malformed::NoRequest)?;
-    let subject = request.subject(stage);
+    let subject = request.subject(stage, own_namespace);
     Ok((request.uid, subject))
 }
 

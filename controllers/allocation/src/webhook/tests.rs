@@ -20,6 +20,8 @@ use super::*;
 use crate::ledger::watch_cluster;
 use crate::report::metrics::WatchMetrics;
 
+const OWN_NAMESPACE: &str = "netplane";
+
 /// A webhook whose cache has one range and one pool: 10.96.0.128/28 and the ports 31000 to 31009 for the
 /// namespaces of the team "gold", such as `shop`. The fields in `pool` override those of the pool's spec.
 #[allow(clippy::needless_pass_by_value)] // `json!` returns an owned value
@@ -74,13 +76,15 @@ fn decide_from_cache(webhook: &Webhook, request: &Request) -> Decision {
                 .with(|cache| attempt::attempt(cache, &mut webhook.claims.lock(), webhook.share, [&job]));
             attempts.remove(0).decision
         }
-        (None, Subject::Undecodable { key, error }) => webhook.decide_undecodable(key, error),
+        (None, Subject::Undecodable { key, is_system, error }) => {
+            webhook.decide_undecodable(key, *is_system, error)
+        }
         (None, _) => Decision::default(),
     }
 }
 
 fn respond(webhook: &Webhook, stage: Stage, admission_review: &Value) -> Value {
-    let request = Request::read(stage, admission_review.to_string().as_bytes()).unwrap();
+    let request = Request::read(stage, admission_review.to_string().as_bytes(), OWN_NAMESPACE).unwrap();
     let review = webhook.respond(&request, decide_from_cache(webhook, &request));
     let mut review: Value = serde_json::from_slice(&review).unwrap();
     assert_eq!(review["response"]["uid"], admission_review["request"]["uid"]);
@@ -455,7 +459,8 @@ fn mutate_skips_addresses_that_are_already_allocated() {
 #[case(r#"{"apiVersion": "admission.k8s.io/v1beta1", "request": {}}"#, "admissionReviewVersions")]
 #[case(r#"{"apiVersion": "admission.k8s.io/v1"}"#, "has no request")]
 fn a_malformed_admission_review_returns_an_error(#[case] body: &str, #[case] text: &str) {
-    let error = Request::read(Stage::Mutate, body.as_bytes()).map(drop).unwrap_err().to_string();
+    let error =
+        Request::read(Stage::Mutate, body.as_bytes(), OWN_NAMESPACE).map(drop).unwrap_err().to_string();
     assert!(error.contains(text), "{error}");
 }
 
@@ -539,7 +544,8 @@ async fn a_new_replica_starts_from_the_resource_versions_of_its_lists() {
 /// A request to the mutating stage that has time to wait.
 fn job_with_distant_deadline(new: &Value, old: Option<&Value>) -> Job {
     let request =
-        Request::read(Stage::Mutate, admission_review("1", new, old).to_string().as_bytes()).unwrap();
+        Request::read(Stage::Mutate, admission_review("1", new, old).to_string().as_bytes(), OWN_NAMESPACE)
+            .unwrap();
     let Subject::Change(change) = request.subject else { panic!("the review must contain a Service") };
     Job::new(Stage::Mutate, change, request.arrived + Duration::from_hours(1))
 }
@@ -622,4 +628,21 @@ fn mutate_warns_if_a_reserved_node_port_could_go_to_several_ports() {
         response["warnings"].to_string().contains("port admin got the reserved node port 31003"),
         "{response}"
     );
+}
+
+#[rstest]
+fn a_system_service_falls_back_from_a_full_pool_but_avoids_exclusive_values(
+    #[values("kube-system", OWN_NAMESPACE)] namespace: &str,
+) {
+    let pool = json!({"namespaceSelector": null, "fallback": "Forbidden", "nodePorts": [{"firstPort": 31000, "lastPort": 31000}]});
+    let webhook = webhook(Share::WHOLE, pool);
+    let spec = json!({"serviceSelector": {"matchLabels": {"a": "b"}}, "exclusive": true, "nodePorts": [{"firstPort": 30001, "lastPort": 32767}], "priority": -1});
+    webhook.ledger.with(|cache| {
+        cache.set_pool(serde_json::from_value(json!({"metadata": {"name": "others"}, "spec": spec})).unwrap())
+    });
+    let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81}]);
+    let new = service(namespace, &json!({"type": "NodePort", "ports": ports, "clusterIP": "10.96.0.10"}));
+    let spec =
+        patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)))["spec"].take();
+    assert_eq!([&spec["ports"][0]["nodePort"], &spec["ports"][1]["nodePort"]], [31000, 30000]);
 }

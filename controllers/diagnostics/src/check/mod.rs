@@ -173,6 +173,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, settings: &Settings) -> CheckRe
             report.add(snapshot, scope, id, vec![found.finding.clone()]);
         }
     }
+    report.add_namespaces(snapshot, scope);
     report.add_pools_and_slices(&lookup, snapshot, scope);
     report.sort();
     report.unknown = input_gaps(snapshot, without_pods, new_services == report.services);
@@ -270,6 +271,23 @@ impl CheckReport {
     /// Records input that was not read.
     pub fn add_unread(&mut self, file: String, line: Option<usize>, message: String) {
         self.unread.push(Unread { file, line, message });
+    }
+
+    /// Adds the findings for Namespaces whose annotation `require-pool` is not enforced.
+    fn add_namespaces(&mut self, snapshot: &Snapshot, scope: &Scope) {
+        for (name, required) in &snapshot.related.required_pools {
+            let is_in_scope = scope.namespace.as_ref().is_none_or(|namespace| namespace == name)
+                && scope.namespaces_read.as_ref().is_none_or(|read| read.contains(name));
+            if is_in_scope || required.is_from_file {
+                let finding = snapshot.unenforced_requirement(&(name.clone(), String::new()));
+                self.add(
+                    snapshot,
+                    scope,
+                    &ObjectId::new("Namespace", "", name),
+                    finding.into_iter().collect(),
+                );
+            }
+        }
     }
 
     /// Adds the findings for ranges, for pools, and for the health checks of EndpointSlices that come from files. For any other

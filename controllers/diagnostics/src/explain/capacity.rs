@@ -5,6 +5,7 @@
 //! therefore really full, but a range that seems to have room may be full too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
@@ -13,11 +14,14 @@ use rand::rngs::StdRng;
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_allocators::plan::Source as _;
-use service_allocators::pools::{Chooser, Kind as ValueKind, Pools, Value};
+use service_allocators::pools::{Chooser, Kind as ValueKind, Level, PoolUsers, Pools, Value, values_of};
 use service_allocators::ranges::Objects;
 use service_allocators::{Allocations, ClusterFamilies, Family, PortLedger, RangeState, ServicePrefix};
+use service_api::crds::servicepool::User;
 use service_api::crds::{Fallback, Role, ServicePool};
 use service_api::service::{ports, spec_of};
+
+use service_client::source::printable;
 
 use super::claims;
 use super::code::Code;
@@ -27,6 +31,9 @@ use super::kind::Kind;
 use super::pending::MissingValue;
 use super::snapshot::Snapshot;
 use crate::words::listed;
+
+/// The number of namespaces that are named as the largest users.
+const MAX_NAMED_USERS: usize = 5;
 
 /// The usage of one kind of value in a range or a ServicePool.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -46,6 +53,9 @@ pub struct Usage {
     pub free: u64,
     /// The usage as text. If no value is free, it includes the consequence for new Services.
     pub message: String,
+    /// If 80% of the values are used or withheld, the namespaces that use the most.
+    #[serde(skip)]
+    pub largest_users: Vec<User>,
     /// Whether new Services can get their values elsewhere when this range or pool is full.
     #[serde(skip)]
     has_alternative: bool,
@@ -54,6 +64,21 @@ pub struct Usage {
 }
 
 impl Usage {
+    /// Whether at least 80% of the values are used or withheld.
+    #[must_use]
+    pub fn is_filling(&self) -> bool {
+        Level::of(self.size - self.free, self.free) != Level::Normal
+    }
+
+    /// A sentence that names the largest users, if there are any.
+    #[must_use]
+    pub fn describe_users(&self) -> Option<String> {
+        let users: Vec<String> = (self.largest_users.iter())
+            .map(|user| format!("{} ({})", printable(&user.namespace), user.values))
+            .collect();
+        (!users.is_empty()).then(|| format!("Largest users: {}.", users.join(", ")))
+    }
+
     /// The finding `RangeFull`, if no value is free.
     #[must_use]
     pub(crate) fn finding(&self) -> Option<Finding> {
@@ -69,16 +94,14 @@ impl Usage {
 /// Returns the usage of the ranges and ServicePools in `objects`, except for those that have no allocatable values.
 #[must_use]
 pub fn usage_of(objects: &Objects, allocations: &Allocations, now: i64) -> Vec<Usage> {
-    Capacity::new(allocations.clone(), &objects.cidrs, &objects.pools, now).usage
+    Capacity::new(allocations.clone(), &objects.cidrs, &objects.pools, objects.services.iter(), now).usage
 }
 
 /// The ranges of a cluster, with nothing allocated.
 pub(super) fn empty_ranges(cidrs: &[ServiceCIDR], ports: PortLedger) -> Allocations {
     let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
-    for cidr in cidrs {
-        // An invalid ServiceCIDR provides no addresses.
-        let _ = allocations.addresses.set_service_cidr(cidr);
-    }
+    // An invalid ServiceCIDR provides no addresses.
+    allocations.addresses.set_service_cidrs(cidrs);
     allocations
 }
 
@@ -106,14 +129,24 @@ impl Capacity {
         for (_, service) in snapshot.accepted_services() {
             allocations.insert_existing(service);
         }
-        Self::new(allocations, &snapshot.cidrs, &snapshot.pools, now)
+        let services = snapshot.accepted_services().map(|(_, service)| service);
+        Self::new(allocations, &snapshot.cidrs, &snapshot.pools, services, now)
     }
 
-    fn new(allocations: Allocations, cidrs: &[ServiceCIDR], pool_objects: &[ServicePool], now: i64) -> Self {
+    fn new<'a>(
+        allocations: Allocations,
+        cidrs: &[ServiceCIDR],
+        pool_objects: &[ServicePool],
+        services: impl Iterator<Item = &'a Service>,
+        now: i64,
+    ) -> Self {
         let pools = Pools::restored(pool_objects, &allocations);
         let ranges = ranges(&allocations, cidrs);
         let mut usage: Vec<Usage> = ranges.iter().map(|range| range.usage(&ranges)).collect();
         usage.extend(pool_objects.iter().flat_map(|object| pool_usage(object, &pools, &allocations, now)));
+        if usage.iter().any(Usage::is_filling) {
+            name_users(&mut usage, &ranges, &pools, &allocations, services);
+        }
         Self { allocations, pools, now, usage }
     }
 
@@ -186,10 +219,51 @@ impl Capacity {
     }
 }
 
+/// Sets the largest users of the ranges and pools that are filling. `usage` starts with one item for each of `ranges`.
+fn name_users<'a>(
+    usage: &mut [Usage],
+    ranges: &[Range<'_>],
+    pools: &Pools,
+    allocations: &Allocations,
+    services: impl Iterator<Item = &'a Service>,
+) {
+    let (mut namespaces, mut in_pools) = (BTreeMap::new(), PoolUsers::default());
+    for service in services {
+        let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
+        for value in values_of(service) {
+            namespaces.insert(value, namespace);
+            // A pool's usage leaves out the values of a range that is being deleted, for example.
+            let is_counted = match value {
+                Value::Address(address) => allocations.addresses.is_usable(address),
+                Value::Port(port) => allocations.ports.check_range(port.into()).is_ok(),
+            };
+            if let Some(pool) = pools.pool_of(value).filter(|_| is_counted) {
+                in_pools.add(pool, value.kind(), namespace);
+            }
+        }
+    }
+    for (index, usage) in usage.iter_mut().enumerate().filter(|(_, usage)| usage.is_filling()) {
+        let mut in_range = PoolUsers::default();
+        let users = if let Some(range) = ranges.get(index) {
+            for (value, namespace) in namespaces.range(range.bounds.clone()) {
+                in_range.add(&usage.name, value.kind(), namespace);
+            }
+            &in_range
+        } else {
+            &in_pools
+        };
+        let kind = ValueKind::ALL.into_iter().find(|kind| kind.name() == usage.values);
+        usage.largest_users = (users.largest(&usage.name, kind, MAX_NAMED_USERS))
+            .map(|(namespace, count)| User { namespace: namespace.to_owned(), values: count.cast_signed() })
+            .collect();
+    }
+}
+
 /// A CIDR of a ready ServiceCIDR, or a node port range that is not excluded.
 struct Range<'a> {
     name: &'a str,
     span: String,
+    bounds: RangeInclusive<Value>,
     values: ValueKind,
     /// False if its values are allocated only to Services that request them explicitly.
     is_automatic: bool,
@@ -205,6 +279,7 @@ fn ranges<'a>(allocations: &'a Allocations, cidrs: &'a [ServiceCIDR]) -> Vec<Ran
             ranges.push(Range {
                 name: cidr.metadata.name.as_deref().unwrap_or_default(),
                 span: prefix.to_string(),
+                bounds: Value::Address(prefix.base())..=Value::Address(prefix.net().broadcast()),
                 values: ValueKind::of(Family::of(prefix.net().addr())),
                 is_automatic: true,
                 bands: allocations.addresses.fill(prefix).unwrap_or_default(),
@@ -215,6 +290,7 @@ fn ranges<'a>(allocations: &'a Allocations, cidrs: &'a [ServiceCIDR]) -> Vec<Ran
         ranges.push(Range {
             name,
             span: ports.to_string(),
+            bounds: Value::Port(ports.first())..=Value::Port(ports.last()),
             values: ValueKind::Port,
             is_automatic: role == Role::Dynamic,
             bands: allocations.ports.fill(name).unwrap_or_default(),
@@ -247,7 +323,9 @@ impl Range<'_> {
         let with_free_values =
             all.iter().filter(|other| other.values == self.values && other.is_automatic && other.free() > 0);
         let has_alternative = with_free_values.clone().next().is_some();
-        let message = if free > 0 {
+        let message = if free > 0 && Level::of(size - free, free) != Level::Normal {
+            format!("{title} is filling: {} of {size} {noun} are used.", size - free)
+        } else if free > 0 {
             format!("{title} has {free} of {size} {noun} free.")
         } else {
             let effect = if has_alternative {
@@ -265,6 +343,7 @@ impl Range<'_> {
             size,
             free,
             message,
+            largest_users: Vec::new(),
             has_alternative,
             fix: Fix::add_range(self.values),
         }
@@ -290,10 +369,12 @@ fn pool_usage(object: &ServicePool, pools: &Pools, allocations: &Allocations, no
         let causes = pools.other_causes(&name, values, now, |value| allocations.contains(value));
         let withheld =
             if withheld.count() > 0 { format!(", with {withheld}{causes}") } else { String::new() };
-        let message = if free > 0 {
+        let used = availability.total_used();
+        let message = if free > 0 && Level::of(size - free, free) != Level::Normal {
+            format!("ServicePool {name} is filling: {used} of {size} {noun} are used{withheld}.")
+        } else if free > 0 {
             format!("ServicePool {name} has {free} of {size} {noun} free{withheld}.")
         } else {
-            let used = availability.total_used();
             format!("ServicePool {name} is full: {used} of {size} {noun} are allocated{withheld}. {effect}.")
         };
         Usage {
@@ -304,6 +385,7 @@ fn pool_usage(object: &ServicePool, pools: &Pools, allocations: &Allocations, no
             size,
             free,
             message,
+            largest_users: Vec::new(),
             has_alternative,
             fix: Fix::EnlargePool,
         }

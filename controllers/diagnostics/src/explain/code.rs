@@ -86,6 +86,8 @@ codes! {
     NodePortOfAnother: "Choose another nodePort, or delete the NodePort object if it is stale.",
     OutOfRange: "Add a ServiceCIDR that contains the address, or recreate the Service.",
     ClusterIPNotCanonical: "Write the address in canonical form. The field is immutable, so an existing Service must be recreated.",
+    RequiredPoolNotEnforced: "Install or upgrade the webhook. For an exempt Service, remove the annotation and create the pool first.",
+    PoolArrivesLate: "Apply the pool in an earlier step. With kubectl, you can instead annotate the Namespace with service-control-plane.io/require-pool and apply twice.",
     ReservationViolated: "Change the ServicePool, or the Service's cluster IP or node port. To change a cluster IP, recreate the Service.",
     ExclusivePoolViolated: "Change the ServicePool, or the Service's cluster IP or node port. To change a cluster IP, recreate the Service.",
     OutsidePool: "Change the ServicePool, or the Service's cluster IP or node port. To change a cluster IP, recreate the Service.",

@@ -28,6 +28,7 @@ pub(crate) enum Fix {
     AddServiceCidr,
     AddNodePorts,
     EnlargePool,
+    MeetRequirement,
     RepairSlices,
     DeleteAbandonedSlices,
     UnlabelEndpoints,
@@ -99,6 +100,9 @@ impl Fix {
             }
             Self::AddNodePorts => {
                 "Widen the node port range (--service-node-port-range, or a NodePortRange), or delete unused NodePort and LoadBalancer Services."
+            }
+            Self::MeetRequirement => {
+                "Create the ServicePool and make it select the Service, or correct the annotation."
             }
             Self::EnlargePool => {
                 "Enlarge or correct the ServicePool, or free some of its addresses or ports. `ranges` shows the usage of every pool."

@@ -38,6 +38,7 @@ pub mod range;
 pub mod reason;
 pub(crate) mod related;
 pub mod report;
+pub mod required_pool;
 mod service;
 pub mod snapshot;
 #[cfg(test)]

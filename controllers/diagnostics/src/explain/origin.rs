@@ -3,6 +3,7 @@
 //! A range has two bands: the upper band is used for automatic allocation, and the lower band is kept for explicit requests until the upper
 //! band is full.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
@@ -24,6 +25,8 @@ pub(super) struct Origins<'a> {
     pub(super) pools: Pools,
     /// The ranges, with nothing allocated.
     pub(super) ledger: Allocations,
+    /// The name of the first ServiceCIDR that has each CIDR.
+    cidr_names: BTreeMap<ServicePrefix, &'a str>,
     server_range: Option<NodePortRange>,
 }
 
@@ -37,8 +40,14 @@ enum Location {
 
 impl<'a> Origins<'a> {
     pub(super) fn new(snapshot: &'a Snapshot) -> Self {
+        let cidrs = snapshot.cidrs.iter().rev().flat_map(|cidr| {
+            let name = cidr.metadata.name.as_deref().unwrap_or_default();
+            let nets = cidr.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default();
+            nets.iter().filter_map(move |net| Some((net.parse().ok()?, name)))
+        });
         Self {
             snapshot,
+            cidr_names: cidrs.collect(),
             pools: Pools::new(&snapshot.pools),
             ledger: empty_ranges(&snapshot.cidrs, snapshot.port_ledger()),
             server_range: snapshot.server_port_range(),
@@ -54,14 +63,10 @@ impl<'a> Origins<'a> {
     /// The ServiceCIDR that contains an address. If several contain it, the CIDR that `placement` names is preferred, and then the smallest
     /// CIDR.
     fn service_cidr(&self, ip: IpAddr, placement: Option<&Placement>) -> Option<(&'a str, ServicePrefix)> {
-        let all = self.snapshot.cidrs.iter().flat_map(|cidr| {
-            let name = cidr.metadata.name.as_deref().unwrap_or_default();
-            let nets = cidr.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default();
-            nets.iter().filter_map(move |net| Some((name, net.parse::<ServicePrefix>().ok()?)))
-        });
         let matches_placement =
             |prefix: ServicePrefix| placement.is_some_and(|placement| placement.scope == Scope::Cidr(prefix));
-        all.filter(|(_, prefix)| prefix.covers(ip))
+        (self.ledger.addresses.covering(ip))
+            .filter_map(|(prefix, _)| Some((*self.cidr_names.get(&prefix)?, prefix)))
             .min_by_key(|(_, prefix)| (!matches_placement(*prefix), prefix.size()))
     }
 
@@ -155,7 +160,7 @@ impl<'a> Origins<'a> {
     /// Returns the pool and the band within the pool, if the value comes from a pool. If the pool does not select `owner`, that Service got
     /// the value from the bands of the enclosing range, and the result is `None`.
     fn in_pool(&self, value: Value, owner: Option<&Service>) -> Option<Placement> {
-        let placement = Placement::in_pool(&self.pools, value)?;
+        let placement = Placement::in_pool(&self.pools, &self.ledger, value)?;
         let labels =
             owner.and_then(|owner| self.snapshot.labels_for_pools(owner.metadata.namespace.as_deref()?));
         let Some((owner, labels)) = owner.zip(labels) else { return Some(placement) };

@@ -15,6 +15,7 @@ use super::finding::Finding;
 use super::operators::Operators;
 use super::pools::PoolObjects;
 use super::profile::{ConfigMaps, Profile};
+use super::required_pool::{Enforcer, NamespaceRequirement};
 use crate::cache::NamedPort;
 use crate::objects::IntOrText;
 use crate::text::{Labels, Text};
@@ -169,6 +170,10 @@ pub(crate) struct Related {
     pub(crate) references: BTreeMap<ObjectId, Vec<Reference>>,
     pub(crate) policies: BTreeMap<Key, Policy>,
     pub(crate) namespace_labels: HashMap<String, BTreeMap<String, String>>,
+    /// The annotations `require-pool`, by the name of their Namespace.
+    pub(crate) required_pools: BTreeMap<String, NamespaceRequirement>,
+    /// What enforces that annotation, if that is known.
+    pub(crate) enforcer: Option<Enforcer>,
     pub(crate) operators: Operators,
     pub(crate) pools: PoolObjects,
     /// The objects in `pools`, by `Kind name`.
@@ -189,6 +194,7 @@ pub(crate) struct Related {
     pub(crate) self_labeling: HashSet<(String, String)>,
     /// The API server's `--service-node-port-range`, if the user gave it.
     pub(crate) node_ports: Option<NodePortRange>,
+    pub(crate) installed_range: crate::input::installed::InstalledRange,
     /// Related kinds that could not be listed, and why.
     pub(crate) unreadable: Vec<(&'static str, String)>,
     /// Whether a manifest defines a ServicePool or a NodePortRange.

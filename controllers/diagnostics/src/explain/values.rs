@@ -341,7 +341,8 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     let names: Vec<String> = holders.iter().map(|(name, _)| name.clone()).collect();
     let (state, message, how_to_free) =
         allocation_state(snapshot, &origin, &names, "NodePort", "node port", &|service| {
-            format!("To free it, change or remove the nodePort of Service {service}, or delete the Service.")
+            let holder = holders.iter().find(|(name, _)| name == service).map(|(_, holder)| *holder);
+            format!("To free it, {}, or delete the Service.", change_that_frees(service, holder, port))
         });
     let (state, message, how_to_free) = match (state, role) {
         (AllocationState::Free, _) if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
@@ -394,6 +395,20 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         frees: how_to_free,
         changes: changes(snapshot, "", &port.to_string()),
         unknown,
+    }
+}
+
+/// The change of a Service that frees its node port. If an update only leaves the field out, the API server keeps the port, unless the
+/// Service allocates no node ports.
+fn change_that_frees(name: &str, service: Option<&Service>, port: u16) -> String {
+    match service.map(spec_of) {
+        Some(spec) if spec.health_check_node_port == Some(port.into()) => {
+            format!("set the externalTrafficPolicy of Service {name} to Cluster")
+        }
+        Some(spec) if spec.allocate_load_balancer_node_ports == Some(false) => {
+            format!("change or remove the nodePort of Service {name}")
+        }
+        _ => format!("change the nodePort of Service {name}"),
     }
 }
 

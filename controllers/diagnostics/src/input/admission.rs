@@ -5,11 +5,13 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use service_allocators::pools::{Chooser, Kind, Pools, Value};
+use service_allocators::pools::{Chooser, Kind, Pools, UnmetRequirement, Value, allocates};
 use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{
-    AllocationTracker, ClusterFamilies, Family, NodePortRange, PlanOptions, RangeState,
+    AddressLedger, AllocationTracker, ClusterFamilies, Family, NodePortRange, PlanOptions, PortLedger,
+    PortSharing, RangeState,
 };
+use service_api::crds::ServicePool;
 use service_api::errors::aggregate;
 use service_api::service::{self, spec_of};
 
@@ -38,20 +40,25 @@ pub(crate) fn rejection(kind: &str, reason: &str) -> Finding {
 /// Why a change is rejected.
 pub(crate) struct Rejection {
     pub(crate) reason: String,
-    /// Whether the change is rejected because it modifies an immutable field.
-    pub(crate) is_immutable: bool,
+    /// The fix, if it is not to correct a field.
+    pub(crate) fix: Option<Fix>,
+    /// Whether the change is rejected because the input lacks a required pool.
+    pub(crate) lacks_pool: bool,
 }
 
 impl From<String> for Rejection {
     fn from(reason: String) -> Self {
-        Self { reason, is_immutable: false }
+        Self { reason, fix: None, lacks_pool: false }
     }
 }
 
 impl Rejection {
-    /// If the rejection is about an immutable field, changes the finding's fix to `Fix::Recreate`.
+    /// Gives the finding the rejection's fix, if it has one.
     pub(crate) fn add_fix_to(&self, finding: Finding) -> Finding {
-        if self.is_immutable { finding.with_fix(Fix::Recreate) } else { finding }
+        match self.fix {
+            Some(fix) => finding.with_fix(fix),
+            None => finding,
+        }
     }
 }
 
@@ -74,15 +81,11 @@ impl Admission {
         now: i64,
     ) -> Self {
         let mut tracker = AllocationTracker::new(ClusterFamilies::single(Family::V4), snapshot.port_ledger());
-        for cidr in &snapshot.cidrs {
-            // An invalid ServiceCIDR provides no addresses.
-            let _ = tracker.set_cidr(cidr);
-        }
+        // An invalid ServiceCIDR provides no addresses.
+        tracker.ledger.addresses.set_service_cidrs(&snapshot.cidrs);
         if !snapshot.knows_all_cidrs() {
-            let assumed: Vec<IpNet> = ASSUMED_CIDRS.iter().filter_map(|cidr| cidr.parse().ok()).collect();
-            let _ = tracker.ledger.addresses.set_range("kubernetes", &assumed, RangeState::Ready);
+            assume_cidrs(&mut tracker.ledger.addresses, &snapshot.pools);
         }
-        // Build all pools at once. Calling `set_pool` for each pool would rebuild all pools every time.
         tracker.pools = Pools::restored(&snapshot.pools, &tracker.ledger);
         // The NodePorts of Services are left out, because a manifest can release their ports.
         for port in snapshot.node_ports.values().filter(|port| !port.spec.parent_ref.is_service()) {
@@ -120,7 +123,8 @@ impl Admission {
         Ok(planned)
     }
 
-    /// Returns the reason why the Service would be rejected, ignoring any node ports that it requests outside `range`.
+    /// Returns the reason why the Service would be rejected, if `range` did not limit the node ports that it requests or that its pool
+    /// lists.
     pub(crate) fn rejection_in_any_range(
         &mut self,
         snapshot: &Snapshot,
@@ -133,7 +137,16 @@ impl Admission {
         for node_port in node_ports.chain([&mut spec.health_check_node_port]) {
             node_port.take_if(|number| u16::try_from(*number).is_ok_and(|port| !range.contains(port)));
         }
-        self.plan(snapshot, key, new).err()
+        let any_port = PortLedger::new(NodePortRange::ALL, PortSharing::WithinService);
+        let assumed = std::mem::replace(&mut self.tracker.ledger.ports, any_port);
+        for (port, holders) in assumed.held() {
+            for holder in holders {
+                self.tracker.ledger.ports.hold(port, &holder.owner, holder.protocols);
+            }
+        }
+        let rejection = self.plan(snapshot, key, new).err();
+        self.tracker.ledger.ports = assumed;
+        rejection
     }
 
     /// Returns the stored Service, if there is one, and the Service that would replace it. Nothing is allocated yet.
@@ -164,11 +177,11 @@ impl Admission {
         self.assume_ranges(&new, old.as_ref());
         // An update is validated by the same rules as a creation, plus rules about immutable fields. So any additional error is about an
         // immutable field.
-        let rejected = |reason: String, new: &Service| Rejection {
-            reason,
-            is_immutable: old.as_ref().is_some_and(|old| {
+        let rejected = |reason: String, new: &Service| {
+            let is_immutable = old.as_ref().is_some_and(|old| {
                 service::validate_update(new, old).len() > service::validate_create(new).len()
-            }),
+            });
+            Rejection { fix: is_immutable.then_some(Fix::Recreate), ..reason.into() }
         };
         let mut planned = self
             .allocate(snapshot, key, old.as_ref(), &new)
@@ -179,6 +192,12 @@ impl Admission {
         };
         if !errors.is_empty() {
             return Err(rejected(aggregate(&errors), &planned));
+        }
+        if let Some(unmet) = snapshot.unmet_requirement(&self.tracker.pools, key, &planned)
+            && allocates(&planned, old.as_ref())
+        {
+            let lacks_pool = matches!(unmet, UnmetRequirement::Missing { .. });
+            return Err(Rejection { reason: unmet.to_string(), fix: Some(Fix::MeetRequirement), lacks_pool });
         }
         planned.metadata.uid = uid;
         Ok((old, planned))
@@ -213,10 +232,8 @@ impl Admission {
         for value in claims::values(new) {
             if let Value::Address(ip) = value
                 && !ledger.addresses.is_usable(ip)
-                && let Ok(net) = IpNet::new(ip, if ip.is_ipv4() { 12 } else { 108 })
             {
-                let _ =
-                    ledger.addresses.set_range(&net.trunc().to_string(), &[net.trunc()], RangeState::Ready);
+                assume_range_around(&mut ledger.addresses, ip.into());
             }
         }
     }
@@ -256,6 +273,29 @@ impl Admission {
             Some(format!("Service {namespace}/{name} uses {value}"))
         }));
         if taken.is_empty() { reason } else { format!("{reason} ({taken})") }
+    }
+}
+
+/// Assumes [`ASSUMED_CIDRS`], and that the cluster has the addresses of the pools.
+fn assume_cidrs(addresses: &mut AddressLedger, pools: &[ServicePool]) {
+    let assumed: Vec<IpNet> = ASSUMED_CIDRS.iter().filter_map(|cidr| cidr.parse().ok()).collect();
+    let _ = addresses.set_range("kubernetes", &assumed, RangeState::Ready);
+    let listed =
+        pools.iter().flat_map(|pool| &pool.spec.addresses).filter_map(|text| text.parse::<IpNet>().ok());
+    // A `/0` stands for whichever ranges the cluster has.
+    for net in listed.filter(|net| net.prefix_len() > 0) {
+        if !addresses.covering(net.network()).any(|(prefix, _)| prefix.net().contains(&net)) {
+            assume_range_around(addresses, net);
+        }
+    }
+}
+
+/// Assumes a ServiceCIDR that contains `net`, and is at least as large as kubeadm's default.
+fn assume_range_around(addresses: &mut AddressLedger, net: IpNet) {
+    let length = net.prefix_len().min(if net.addr().is_ipv4() { 12 } else { 108 });
+    if let Ok(range) = IpNet::new(net.addr(), length).map(|range| range.trunc()) {
+        // A pool's range that cannot be a ServiceCIDR is reported as a fault of that pool.
+        let _ = addresses.set_range(&range.to_string(), &[range], RangeState::Ready);
     }
 }
 

@@ -8,10 +8,12 @@ use serde::Deserialize as _;
 use service_allocators::{NodePortRange, pools};
 
 use super::admission::{ASSUMED_CIDRS, Admission, Rejection, needs_ipv6, rejection};
+use super::arriving_pools;
 use super::workload::{MAX_PODS, Workload, node, start_on_node};
 use crate::cache::{Pod, label};
 use crate::explain::absence::{Absent, adjust_severity};
 use crate::explain::code::Code;
+use crate::explain::fix::Fix;
 use crate::explain::nodes::Node;
 use crate::explain::related::{Key, ObjectId, selects};
 use crate::explain::snapshot::is_redacted;
@@ -66,12 +68,20 @@ impl Manifests {
         }
         let ready_counts: Vec<(Key, usize)> =
             snapshot.services.keys().map(|key| (key.clone(), ready_pods(snapshot, key).len())).collect();
-        for (kind, json) in &self.objects {
+        let (pools, objects): (Vec<_>, Vec<_>) = self
+            .objects
+            .into_iter()
+            .partition(|(kind, _)| *kind == Kind::ServicePool && snapshot.is_from_server);
+        for (kind, json) in &objects {
             if let Err(error) = store(snapshot, *kind, json) {
                 applied.notes.push(format!("{}: {error}", kind.name()));
             }
         }
-        admit_services(snapshot, self.services, now, &mut applied);
+        if pools.is_empty() {
+            admit_services(snapshot, self.services, now, &mut applied);
+        } else {
+            arriving_pools::apply(snapshot, self.services, &pools, now, &mut applied);
+        }
         simulate_pods(snapshot, &self.workloads, &mut applied.notes);
         for (key, before) in ready_counts {
             let has_selector =
@@ -158,7 +168,12 @@ pub(crate) fn ready_pods<'a>(snapshot: &'a Snapshot, (namespace, name): &Key) ->
     snapshot.selected_pods(service).filter(|pod| is_ready(pod) && has_port(pod)).collect()
 }
 
-fn admit_services(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, applied: &mut Applied) {
+pub(super) fn admit_services(
+    snapshot: &mut Snapshot,
+    services: Vec<(Key, Service)>,
+    now: i64,
+    applied: &mut Applied,
+) {
     if services.is_empty() {
         return;
     }
@@ -191,7 +206,9 @@ fn admit_services(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i
             }
             Err(mut rejected) => {
                 let mut is_guess = false;
-                if let Some(range) = range.filter(|range| is_outside(*range, &manifest)) {
+                if let Some(range) =
+                    range.filter(|range| is_outside(*range, &manifest) || has_pool_outside(*range, snapshot))
+                {
                     match admission.rejection_in_any_range(snapshot, &key, manifest.clone(), range) {
                         Some(certain) => rejected = certain,
                         None => is_guess = true,
@@ -206,6 +223,8 @@ fn admit_services(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i
                 let mut finding = rejected.add_fix_to(rejection("Service", &rejected.reason));
                 if is_guess {
                     finding = adjust_severity(snapshot, &id, Absent::PortRange, finding);
+                } else if rejected.lacks_pool {
+                    finding = adjust_severity(snapshot, &id, Absent::Pool, finding);
                 }
                 snapshot.related.report(id, finding);
                 if before.is_some() {
@@ -242,6 +261,14 @@ fn is_outside(range: NodePortRange, manifest: &Service) -> bool {
         .any(|value| matches!(value, pools::Value::Port(port) if !range.contains(port)))
 }
 
+/// Whether a ServicePool lists node ports outside a range.
+fn has_pool_outside(range: NodePortRange, snapshot: &Snapshot) -> bool {
+    let spans = snapshot.pools.iter().flat_map(|pool| &pool.spec.node_ports);
+    spans
+        .filter_map(|span| NodePortRange::from_fields(span.first_port, span.last_port))
+        .any(|ports| !range.contains(ports.first()) || !range.contains(ports.last()))
+}
+
 /// Why the API server would reject a workload's selector.
 fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<Rejection> {
     let selector = workload.selector.as_ref()?;
@@ -251,8 +278,10 @@ fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Op
         );
     }
     let stored = snapshot.related.templates.get(id)?.selector.as_ref()?;
-    (stored != selector)
-        .then(|| Rejection { reason: "spec.selector: field is immutable".to_owned(), is_immutable: true })
+    (stored != selector).then(|| Rejection {
+        fix: Some(Fix::Recreate),
+        .."spec.selector: field is immutable".to_owned().into()
+    })
 }
 
 /// The pods that a workload already has. A pod counts if it has the workload's labels and a name that the workload would generate.

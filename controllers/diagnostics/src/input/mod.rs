@@ -5,7 +5,9 @@
 
 pub(crate) mod admission;
 pub(crate) mod apply;
+mod arriving_pools;
 mod custom;
+pub mod installed;
 mod layout;
 mod references;
 mod related;
@@ -22,6 +24,7 @@ use serde::Deserialize;
 use serde::de::Error as _;
 use serde_json::{Error, Value};
 use service_allocators::NodePortRange;
+use service_allocators::pools::required_pool;
 use service_api::errors::aggregate;
 use service_api::service::spec_of;
 
@@ -131,6 +134,15 @@ impl Input {
         self.manifest_kinds.contains(&kind)
     }
 
+    /// Whether a Namespace or a Service has the annotation `require-pool`.
+    #[must_use]
+    pub fn requires_pools(&self) -> bool {
+        let manifests = self.manifests.services.iter().map(|(_, service)| service);
+        let mut services = self.snapshot.services.values().chain(manifests);
+        !self.snapshot.related.required_pools.is_empty()
+            || services.any(|service| required_pool(service.metadata.annotations.as_ref()).is_some())
+    }
+
     /// The namespaces of the manifests added so far, and the namespaces of the known Services that those manifests refer to. Invalid
     /// namespace names are left out.
     #[must_use]
@@ -187,6 +199,11 @@ impl Input {
     /// Sets the API server's `--service-node-port-range`.
     pub fn set_node_port_range(&mut self, range: Option<NodePortRange>) {
         self.snapshot.related.node_ports = range;
+    }
+
+    /// Reads only the node port range from a Deployment; see [`installed`].
+    pub fn add_installed_range(&mut self, deployment: &[u8]) {
+        self.snapshot.related.installed_range.add_deployment(deployment);
     }
 
     /// Sets endpoint-health-controller's `--health-check-cidrs`.
@@ -248,6 +265,9 @@ impl Input {
         if !self.set.contains(object) {
             return Ok(());
         }
+        if (object.group, object.kind) == ("apps", "Deployment") {
+            self.add_installed_range(object.json);
+        }
         if object.merged_at.is_some() {
             self.report_missing_separator(object)?;
         }
@@ -267,9 +287,11 @@ impl Input {
             self.record_source(object, &strict::parse(object.json)?);
         }
         let namespaced = matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice);
-        if is_change && !namespaced {
+        let is_arriving_pool =
+            kind == Kind::ServicePool && self.snapshot.is_from_server && !object.file.is_empty();
+        if (is_change && !namespaced) || is_arriving_pool {
             Snapshot::new(Subject::All).add(kind, object.json)?;
-            self.changes.objects.push((kind, object.json.to_vec()));
+            self.batch(is_change).objects.push((kind, object.json.to_vec()));
             return Ok(());
         }
         if !namespaced || (!is_change && self.snapshot.is_from_server && object.file.is_empty()) {

@@ -6,6 +6,7 @@ use foldhash::quality::FixedState;
 use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
 use serde::de::Error as _;
 use serde_json::{Error, Value};
+use service_allocators::pools::REQUIRE_POOL;
 
 use super::workload::{self, MAX_PODS, Workload};
 use super::{Input, Object, layout, references, strict, template};
@@ -13,6 +14,7 @@ use crate::explain::code::Code;
 use crate::explain::pools::{PoolObjects, has_variable};
 use crate::explain::profile::{Settings, injection};
 use crate::explain::related::ObjectId;
+use crate::explain::required_pool::NamespaceRequirement;
 use crate::objects::MetaWire;
 
 impl Input {
@@ -23,6 +25,14 @@ impl Input {
             let metadata: MetaWire = strict::field(&value, &["metadata"])?;
             if injection(&value["metadata"]) == Some(true) {
                 self.snapshot.related.injected_namespaces.insert(metadata.name.clone());
+            }
+            let (required, is_from_file) =
+                (&mut self.snapshot.related.required_pools, !object.file.is_empty());
+            if let Some(pool) = value["metadata"]["annotations"].get(REQUIRE_POOL)
+                && (is_from_file || !required.contains_key(&metadata.name))
+            {
+                let pool = pool.as_str().unwrap_or_default().to_owned();
+                required.insert(metadata.name.clone(), NamespaceRequirement { pool, is_from_file });
             }
             let labels = self.snapshot.related.namespace_labels.entry(metadata.name.clone()).or_default();
             for (key, value) in metadata.labels.0 {

@@ -51,6 +51,23 @@ impl Index for LabIndex {
         self.services.apply(change);
         self.owners.apply(change);
     }
+
+    fn load(&mut self, change: &ObjectChange<'_>) {
+        self.services.collect(change);
+        self.owners.apply(change);
+    }
+
+    fn finish_loading(&mut self) {
+        self.services.apply_collected();
+    }
+}
+
+/// The ranges and pools that are not in the ledger yet. Each addition to the ledger rebuilds an index, so they are added together.
+#[derive(Default)]
+struct Collected {
+    cidrs: Vec<ServiceCIDR>,
+    port_ranges: Vec<crds::NodePortRange>,
+    pools: Vec<crds::ServicePool>,
 }
 
 /// The allocators' ledger, maintained as an index of the stored Services, IPAddresses, NodePorts, ServiceCIDRs, NodePortRanges and
@@ -58,6 +75,7 @@ impl Index for LabIndex {
 pub(crate) struct ServiceIndex {
     /// The allocated values, and the values that pools hold back from allocation.
     pub(crate) live: AllocationTracker,
+    collected: Collected,
     /// If the default ServiceCIDR differs from the server's flag, the message that describes the difference.
     difference: Option<String>,
     /// If the default NodePortRange differs from the server's flag, the message that describes the difference.
@@ -90,6 +108,7 @@ impl ServiceIndex {
         const NETWORKING: &str = "networking.k8s.io";
         Self {
             live: AllocationTracker::new(families, ports),
+            collected: Collected::default(),
             difference: None,
             port_range_mismatch: None,
             services: registry.id("", "services"),
@@ -123,6 +142,31 @@ impl ServiceIndex {
     }
 
     fn apply(&mut self, change: &ObjectChange<'_>) {
+        self.collect(change);
+        if [self.ranges, self.port_ranges, self.pools].contains(&Some(change.resource)) {
+            self.apply_collected();
+        }
+    }
+
+    fn apply_collected(&mut self) {
+        let Collected { cidrs, port_ranges, pools } = std::mem::take(&mut self.collected);
+        for (name, error) in self.live.ledger.addresses.set_service_cidrs(&cidrs) {
+            tracing::warn!(servicecidr = name, %error, "ServiceCIDR is unusable");
+        }
+        for name in self.live.set_port_ranges(&port_ranges) {
+            tracing::warn!(nodeportrange = name, "a stored range has no ports");
+        }
+        self.live.set_pools(&pools);
+        for status in pools.into_iter().filter_map(|pool| pool.status) {
+            self.live.pools.restore_ports(status.cooling_ports);
+        }
+        for fault in self.live.new_faults() {
+            tracing::warn!(servicepool = fault.pool, "{}", fault.text);
+        }
+    }
+
+    /// Applies a change, except that a stored range or pool waits for [`Self::apply_collected`].
+    fn collect(&mut self, change: &ObjectChange<'_>) {
         let resource = Some(change.resource);
         if resource == self.addresses {
             self.apply_ip_address(change);
@@ -201,12 +245,7 @@ impl ServiceIndex {
             self.difference = change.new.and_then(mismatch_message);
         }
         match (read::<ServiceCIDR>(change), change.old) {
-            (Some(range), _) => {
-                if let Err(error) = self.live.set_cidr(&range) {
-                    let name = range.metadata.name.as_deref().unwrap_or_default();
-                    tracing::warn!(servicecidr = name, %error, "ServiceCIDR is unusable");
-                }
-            }
+            (Some(range), _) => self.collected.cidrs.push(range),
             (None, Some(old)) if change.new.is_none() => self.live.remove_cidr(&old.name),
             (None, _) => {}
         }
@@ -227,29 +266,17 @@ impl ServiceIndex {
             self.port_range_mismatch = change.new.and_then(mismatch_message);
         }
         match (read::<crds::NodePortRange>(change), change.old) {
-            (Some(range), _) => {
-                if !self.live.set_port_range(&range) {
-                    let name = range.metadata.name.as_deref().unwrap_or_default();
-                    tracing::warn!(nodeportrange = name, "a stored range has no ports");
-                }
-            }
+            (Some(range), _) => self.collected.port_ranges.push(range),
             (None, Some(old)) if change.new.is_none() => self.live.remove_port_range(&old.name),
             (None, _) => {}
         }
     }
 
     fn apply_service_pool(&mut self, change: &ObjectChange<'_>) {
-        let pool = read::<crds::ServicePool>(change);
-        let problems = match (&pool, change.old) {
-            (Some(pool), _) => self.live.set_pool(pool),
-            (None, Some(old)) if change.new.is_none() => self.live.remove_pool(&old.name),
-            (None, _) => &[],
-        };
-        for problem in problems {
-            tracing::warn!(servicepool = problem.pool, "{}", problem.text);
-        }
-        if let Some(status) = pool.and_then(|pool| pool.status) {
-            self.live.pools.restore_ports(status.cooling_ports);
+        match (read::<crds::ServicePool>(change), change.old) {
+            (Some(pool), _) => self.collected.pools.push(pool),
+            (None, Some(old)) if change.new.is_none() => _ = self.live.remove_pool(&old.name),
+            (None, _) => {}
         }
     }
 }

@@ -53,8 +53,9 @@ impl Demo {
                 Value::String(address) => Allocated::Address(address.parse().ok()?),
                 port => Allocated::Port(port.as_u64()?.try_into().ok()?),
             };
-            let origin =
-                Origin::in_pool(&pools, value).or_else(|| Origin::in_ranges(&ranges, value))?.to_string();
+            let origin = Origin::in_pool(&pools, &ranges, value)
+                .or_else(|| Origin::in_ranges(&ranges, value))?
+                .to_string();
             Some([name, path.rsplit('/').next()?, &value.to_string(), &origin].map(str::to_owned))
         });
         writeln!(out, "\nA range's lower band is left for explicit requests, and a pool for its members:\n")?;

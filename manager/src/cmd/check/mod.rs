@@ -1,5 +1,6 @@
 //! `check`: reads a cluster or files, and prints the findings of `service_controllers_diagnostics::check`.
 
+mod enforcer;
 mod kustomize;
 mod sarif;
 mod sources;
@@ -240,6 +241,7 @@ async fn add_cluster(
     } else {
         load::one_namespace(client, input, namespace).await?;
     }
+    enforcer::find(client, input).await?;
     match input.snapshot().missing().find(|(kind, _)| *kind == Kind::Service) {
         Some((_, reason)) => Err(CheckError::Forbidden(reason.to_owned())),
         None => Ok(()),

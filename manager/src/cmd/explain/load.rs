@@ -12,7 +12,7 @@ use kube::Client;
 use parking_lot::Mutex;
 use service_client::source::{self, Query};
 use service_controllers_diagnostics::explain::{Kind, Snapshot, Subject, pools, range};
-use service_controllers_diagnostics::input::{Input, Object};
+use service_controllers_diagnostics::input::{Input, Object, installed};
 
 use crate::objects::Item;
 use crate::objects::dump::{self, DumpError, Summary};
@@ -146,6 +146,9 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     input.snapshot().keep_service_details();
     let loader = Loader::new(client, &mut input);
     loader.load(initial_requests(&subject)).await?;
+    if is_relevant(&subject, Kind::NodePortRange) {
+        loader.load_installed_range().await;
+    }
     if !matches!(
         subject,
         Subject::Address(_) | Subject::NodePort(_) | Subject::Cidr(_) | Subject::Range { .. }
@@ -215,6 +218,7 @@ pub(in crate::cmd) async fn one_namespace(
 ) -> Result<(), FetchError> {
     let loader = Loader::new(client, input);
     loader.load([cluster_scoped_requests(), namespaced_requests(Some(namespace))].concat()).await?;
+    loader.load_installed_range().await;
     loader.load_node_events().await;
     loader.load_pools().await;
     loader.load_related(Some(namespace)).await?;
@@ -232,6 +236,7 @@ pub(in crate::cmd) async fn context_of_manifests(
 ) -> Result<BTreeSet<String>, FetchError> {
     let loader = Loader::new(client, input);
     loader.load(cluster_scoped_requests()).await?;
+    loader.load_installed_range().await;
     loader.load_node_events().await;
     loader.load_pools().await;
     if let Fetched::Refused(reason) = loader.fetch(&ObjectRequest::all(Kind::Service, None)).await? {
@@ -248,6 +253,24 @@ pub(in crate::cmd) async fn context_of_manifests(
         loader.load_related(Some(namespace)).await?;
     }
     Ok(namespaces)
+}
+
+/// Passes the Deployments that show the installed node port range to `sink`. Few users may list them, and the range can be assumed, so a
+/// failed request is not an error.
+pub(in crate::cmd) async fn installed_range(client: &Client, mut sink: impl FnMut(&[u8])) {
+    for (name, _) in installed::DEPLOYMENTS {
+        let query = Query::list("/apis/apps/v1/deployments")
+            .selected("fieldSelector", &format!("metadata.name={name}"));
+        let mut add = |item: Item<'_>| {
+            sink(item.json);
+            Ok(())
+        };
+        match source::fetch(client, &query, &mut add).await {
+            Ok(Fetched::Whole) => {}
+            Ok(Fetched::NotFound | Fetched::Refused(_)) => return,
+            Err(error) => return tracing::debug!(%error, "skipped an optional request"),
+        }
+    }
 }
 
 struct Loader<'a> {
@@ -299,6 +322,10 @@ impl<'a> Loader<'a> {
                 tracing::debug!(%error, "skipped an optional request");
             }
         }
+    }
+
+    async fn load_installed_range(&self) {
+        installed_range(self.client, |json| self.target.lock().input().add_installed_range(json)).await;
     }
 
     /// Loads the Events that say which Nodes are silent.
@@ -587,7 +614,10 @@ mod tests {
         let server = service_fn(move |request: Request<Body>| {
             let path = request.uri().path().to_owned();
             let (code, body) = respond(&path);
-            requested.lock().push(path);
+            // Each of our Deployments is requested by its name.
+            let name =
+                request.uri().query().filter(|query| query.contains("name%3Dservice%2D")).unwrap_or_default();
+            requested.lock().push(path + name);
             let response = Response::builder().status(code).body(Body::from(body.to_string().into_bytes()));
             async move { response }
         });

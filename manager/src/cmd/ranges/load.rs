@@ -6,12 +6,16 @@ use std::path::PathBuf;
 use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use kube::{Client, Resource, ResourceExt as _};
+use service_allocators::pools::values_of;
+use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::ranges::Objects;
 use service_api::crds::{self, NodePort, NodePortRange, ServicePool};
 use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch, printable};
 use service_controllers_diagnostics::explain::pools::{self, PoolObjects};
+use service_controllers_diagnostics::input::installed::{InstalledRange, assumed_range};
 use service_controllers_diagnostics::input::misspelled_custom_kind;
 
+use crate::cmd::explain::load::installed_range;
 use crate::objects::dump;
 use crate::progress::Progress;
 
@@ -35,6 +39,7 @@ pub(super) struct Input {
     /// Whether the input shows which Services exist. An empty list of Services counts.
     pub(super) knows_services: bool,
     pub(super) notes: Vec<String>,
+    pub(super) installed: InstalledRange,
 }
 
 pub(super) fn from_files(paths: &[PathBuf]) -> Result<Input, DumpError> {
@@ -79,6 +84,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
             input.notes.push(error.to_string());
         }
     }
+    installed_range(client, |json| input.installed.add_deployment(json)).await;
     Ok(input.finish(|_, kind| listed.contains(&kind)))
 }
 
@@ -93,6 +99,7 @@ impl Input {
                 self.pools.add_node(item.json);
             }
             ("", "Namespace") => self.namespaces.push(from_slice(item.json)?),
+            ("apps", "Deployment") => self.installed.add_deployment(item.json),
             ("networking.k8s.io", "ServiceCIDR") => objects.cidrs.push(from_slice(item.json)?),
             ("networking.k8s.io", "IPAddress") => {
                 objects.addresses.get_or_insert_default().push(from_slice(item.json)?);
@@ -116,6 +123,20 @@ impl Input {
             }
         }
         Ok(())
+    }
+
+    /// The API server's node port range, if the user has not specified it. A note says where it comes from, unless it is the default.
+    pub(super) fn find_node_port_range(&mut self) -> service_allocators::NodePortRange {
+        let in_use = self.objects.services.iter().flat_map(values_of);
+        let range = self.installed.range().unwrap_or_else(|| assumed_range(in_use, &self.objects.pools));
+        let is_replaced = self.objects.port_ranges.iter().any(|object| object.name_any() == DEFAULT_RANGE);
+        if !is_replaced && range != service_allocators::NodePortRange::default() {
+            self.notes.push(match self.installed.deployment() {
+                Some(name) => format!("the node port range is taken from Deployment {name}"),
+                None => "the node port range is unknown, so the default is widened to the ports in use; set --service-node-port-range".to_owned(),
+            });
+        }
+        range
     }
 
     /// Puts the Services that have no namespace into `namespace`, and keeps only the last copy of each object.

@@ -24,7 +24,7 @@ pub(super) async fn run(args: RangesArgs) -> Result<(), CommandError> {
     };
     input.normalize(args.namespace.as_deref().unwrap_or("default"));
     let options = ReportOptions {
-        node_ports: args.service_node_port_range,
+        node_ports: args.service_node_port_range.unwrap_or_else(|| input.find_node_port_range()),
         ephemeral: args.ephemeral_ports,
         if_cidrs: args.if_cidr,
         if_node_ports: args.if_node_port_range,

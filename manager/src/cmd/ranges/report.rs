@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use service_allocators::pools::ReservedPort;
 use service_allocators::ranges::{BandUsage, Inventory, Report, ReportOptions, TruncatedList};
+use service_api::crds::servicepool::User;
 use service_controllers_diagnostics::explain::capacity::{self, Usage};
 use service_controllers_diagnostics::explain::pools::PoolReport;
 
@@ -22,11 +23,24 @@ pub(super) struct FullReport {
     pub(super) reserved_ports: TruncatedList<ReservedPort>,
     /// The ranges and ServicePools that have run out of addresses or ports.
     pub(super) full: Vec<Usage>,
+    /// The ranges and ServicePools of which at least 80% is used or withheld, including the full ones.
+    pub(super) filling: Vec<Filling>,
+    /// The names of the NodePortRanges that are being deleted.
+    #[serde(skip)]
+    pub(super) deleting_port_ranges: Vec<String>,
     pub(super) violations: TruncatedList<Violation>,
     #[serde(rename = "loadBalancerPools")]
     pub(super) load_balancer_pools: Vec<PoolReport>,
     /// The kinds of objects that are missing from the input. Any count that depends on these kinds may be too low.
     unknown: Vec<&'static str>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Filling {
+    #[serde(flatten)]
+    pub(super) usage: Usage,
+    largest_users: Vec<User>,
 }
 
 /// Counts the unallocated values in a ServicePool, for one type of value such as node ports.
@@ -80,13 +94,13 @@ pub(super) struct Violation {
 
 impl FullReport {
     pub(super) fn of(input: Input, options: &ReportOptions, now: Timestamp) -> Self {
-        let Input { objects, node_ports, pools, namespaces, knows_services, notes } = input;
+        let Input { objects, node_ports, pools, namespaces, knows_services, notes, .. } = input;
         let inventory = Inventory::new(&objects, &node_ports, options);
         let mut report = inventory.report();
         report.notes.splice(0..0, notes);
         let pool_values = split_free_values(&mut report, &inventory, now);
-        let mut full = capacity::usage_of(&objects, inventory.allocations(), now.as_second());
-        full.retain(|usage| usage.free == 0);
+        let mut filling = capacity::usage_of(&objects, inventory.allocations(), now.as_second());
+        filling.retain(Usage::is_filling);
         let mut found = inventory.violations(&namespaces, now.as_second());
         found.sort_by_key(|(_, violation)| violation.is_fallback());
         let first = found.iter().take(options.shown).map(|(service, violation)| Violation {
@@ -105,7 +119,11 @@ impl FullReport {
             ranges: report,
             pool_values,
             reserved_ports: inventory.reserved_ports(now.as_second()),
-            full,
+            full: filling.iter().filter(|usage| usage.free == 0).cloned().collect(),
+            filling: (filling.into_iter())
+                .map(|usage| Filling { largest_users: usage.largest_users.clone(), usage })
+                .collect(),
+            deleting_port_ranges: inventory.deleting_port_ranges().map(str::to_owned).collect(),
             violations: TruncatedList { count: found.len(), first: first.collect() },
             load_balancer_pools: pools.report(
                 &objects.cidrs,

@@ -6,7 +6,7 @@ use service_allocators::pools::ReservedPort;
 use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview};
 use service_api::crds::Fill as PoolUsage;
 
-use super::report::FullReport;
+use super::report::{Filling, FullReport};
 use crate::paint::{Paint, Row, Style};
 
 pub(super) fn render(report: &FullReport, paint: Paint) -> String {
@@ -102,18 +102,16 @@ fn tables(report: &FullReport, paint: Paint) -> String {
 
 fn sentences(full_report: &FullReport) -> Vec<String> {
     let (report, mut lines) = (&full_report.ranges, shortages(full_report));
-    let cidrs = report
-        .service_cidrs
-        .iter()
-        .map(|range| ("ServiceCIDR", &range.name, &range.cidr, &range.clashes, &range.blockers));
-    let ports = report
-        .node_port_ranges
-        .iter()
-        .map(|range| ("NodePortRange", &range.name, &range.ports, &range.clashes, &range.blockers));
-    for (kind, name, range, clashes, blockers) in cidrs.chain(ports) {
+    let cidrs = report.service_cidrs.iter().map(|range| {
+        ("ServiceCIDR", &range.name, &range.cidr, &range.clashes, &range.blockers, range.state == "Deleting")
+    });
+    let ports = report.node_port_ranges.iter().map(|range| {
+        let is_deleting = full_report.deleting_port_ranges.contains(&range.name);
+        ("NodePortRange", &range.name, &range.ports, &range.clashes, &range.blockers, is_deleting)
+    });
+    for (kind, name, range, clashes, blockers, is_deleting) in cidrs.chain(ports) {
         lines.extend(clashes.iter().map(|clash| format!("{kind} {name} ({range}) {clash}.")));
-        // The API server's own ranges are always in use, and are not meant to be removed.
-        if blockers.count > 0 && name != "kubernetes" {
+        if is_deleting && blockers.count > 0 {
             lines.push(format!(
                 "{kind} {name} ({range}) cannot be removed: it is used by {}.",
                 ListDisplay(blockers)
@@ -154,9 +152,14 @@ fn sentences(full_report: &FullReport) -> Vec<String> {
     lines
 }
 
-/// One sentence for each range or pool that is full.
+/// One line for each range or pool that is filling or full.
 fn shortages(report: &FullReport) -> Vec<String> {
-    let mut lines: Vec<String> = report.full.iter().map(|usage| usage.message.clone()).collect();
+    let with_users = |Filling { usage, .. }: &Filling| {
+        usage
+            .describe_users()
+            .map_or_else(|| usage.message.clone(), |users| format!("{} {users}", usage.message))
+    };
+    let mut lines: Vec<String> = report.filling.iter().map(with_users).collect();
     for pool in &report.load_balancer_pools {
         for (family, fill) in [("IPv4", &pool.v4), ("IPv6", &pool.v6)] {
             if let Some(PoolUsage { used: used @ 1.., free: 0, .. }) = fill {

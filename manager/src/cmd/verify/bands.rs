@@ -19,9 +19,6 @@ const MAX_SEARCHED: u128 = 65_000;
 pub(super) const MAX_HELD: usize = 5;
 /// The number of free values that a run needs. A step must leave at least as many values to other clients as it holds itself.
 const HEADROOM: usize = 2 * MAX_HELD;
-/// The number of free values that a run needs in a pool with a cool-down. It is higher, because a step cannot reuse the values that
-/// earlier steps released.
-pub(super) const HEADROOM_WITH_COOL_DOWN: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Band {
@@ -79,18 +76,34 @@ impl Range {
             .collect()
     }
 
-    /// Trims both ends of the range to what the API server can allocate. This removes the network address of a ServiceCIDR, for example.
-    fn clamped_to(self, server_ranges: &[Self]) -> Self {
-        let overlapping = server_ranges.iter().filter(|other| {
-            other.kind == self.kind
-                && other.lower.start < self.upper.end
-                && self.lower.start < other.upper.end
+    /// The parts of a pool's range that the API server can allocate. A range inside one of the server's keeps its bands. A wider one has the
+    /// bands of the server's ranges, or a lower band of `lower_size` in each.
+    fn fitted_to(self, server_ranges: &[Self], lower_size: Option<u64>) -> Vec<Self> {
+        let (first, end) = (self.lower.start, self.upper.end);
+        let overlapping: Vec<&Self> = (server_ranges.iter())
+            .filter(|server| server.kind == self.kind && server.lower.start < end && first < server.upper.end)
+            .collect();
+        // Unlike a pool's range, the range of a ServiceCIDR leaves out its network and broadcast addresses.
+        let margin = u128::from(self.kind != Kind::Port);
+        let contains = |server: &&&Self| {
+            server.lower.start - margin <= first && end <= server.upper.end.saturating_add(margin)
+        };
+        let part = |server: &Self, name: String, boundary: u128| {
+            let (first, end) = (first.max(server.lower.start), end.min(server.upper.end));
+            let boundary = boundary.clamp(first, end);
+            Self { kind: self.kind, name, lower: first..boundary, upper: boundary..end }
+        };
+        if let Some(server) =
+            overlapping.iter().filter(contains).max_by_key(|server| server.upper.end - server.lower.start)
+        {
+            return vec![part(server, self.name.clone(), self.upper.start)];
+        }
+        let wider = overlapping.iter().map(|server| {
+            let start = first.max(server.lower.start - margin);
+            let boundary = lower_size.map_or(server.upper.start, |size| start.saturating_add(size.into()));
+            part(server, format!("{} in {}", self.name, server.name), boundary)
         });
-        let start = overlapping.clone().map(|other| other.lower.start).min();
-        let end = overlapping.map(|other| other.upper.end).max();
-        let Some((start, end)) = start.zip(end) else { return self };
-        let clamp = |band: &ops::Range<u128>| band.start.clamp(start, end)..band.end.clamp(start, end);
-        Self { lower: clamp(&self.lower), upper: clamp(&self.upper), ..self }
+        if overlapping.is_empty() { vec![self.clone()] } else { wider.collect() }
     }
 
     fn band(&self, band: Band) -> &ops::Range<u128> {
@@ -202,7 +215,10 @@ impl Bands {
     /// The ranges from which the run's Services should get values of this kind.
     pub(super) fn ranges(&self, kind: Kind) -> Vec<Range> {
         let mut ranges: Vec<Range> = if let Some(pool) = self.selected_pool(kind) {
-            Range::of_pool(pool).into_iter().map(|range| range.clamped_to(&self.server_ranges)).collect()
+            let band = pool.spec.lower_band.unwrap_or_default();
+            let size = if kind == Kind::Port { band.node_ports.map(i64::from) } else { band.addresses };
+            let fitted = |range: Range| range.fitted_to(&self.server_ranges, size.map(i64::unsigned_abs));
+            Range::of_pool(pool).into_iter().flat_map(fitted).collect()
         } else {
             let dynamic =
                 self.port_ranges.iter().map(|range| &range.spec).filter(|spec| spec.role == Role::Dynamic);
@@ -283,14 +299,6 @@ impl Bands {
         })
     }
 
-    pub(super) fn has_cool_down(&self, kind: Kind) -> bool {
-        self.selected_pool(kind).is_some_and(|pool| pool.spec.cool_down_seconds > 0)
-    }
-
-    pub(super) fn mark_taken(&mut self, value: Value) {
-        self.taken.insert(value);
-    }
-
     /// Whether the run's Services have no free value of this kind left, as far as the run knows.
     pub(super) fn is_full(&self, kind: Kind) -> bool {
         self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0)).next().is_none()
@@ -298,16 +306,15 @@ impl Bands {
 
     /// Describes the shortage, if fewer values are free than a run needs.
     pub(super) fn shortage(&self, kind: Kind) -> Option<String> {
-        let needed = if self.has_cool_down(kind) { HEADROOM_WITH_COOL_DOWN } else { HEADROOM };
         // Ranges may overlap.
         let mut seen = BTreeSet::new();
         let free = self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0));
-        let count = free.filter(|value| seen.insert(*value)).take(needed).count();
+        let count = free.filter(|value| seen.insert(*value)).take(HEADROOM).count();
         let pool =
             self.selected_pool_name(kind).map(|pool| format!(" in ServicePool {pool}")).unwrap_or_default();
-        (count < needed).then(|| {
+        (count < HEADROOM).then(|| {
             format!(
-                "fewer than {needed} {} are free{pool}, which is too few to test their allocation",
+                "fewer than {HEADROOM} {} are free{pool}, which is too few to test their allocation",
                 kind.noun()
             )
         })

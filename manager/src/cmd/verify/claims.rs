@@ -47,7 +47,7 @@ impl ClaimWarning {
         match self.0.lock().take() {
             None => Ok(()),
             Some(warning) => Err(Stop::fail(
-                "the webhook to reserve each address and port in its Lease, which requires its Role and RoleBinding",
+                "the webhook to reserve each address and port in its Lease",
                 format!("this warning: {warning}"),
             )),
         }

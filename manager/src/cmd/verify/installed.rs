@@ -1,8 +1,8 @@
 //! Finds out which of this project's components are installed in a cluster. It does not check whether they work.
 
 use serde_json::Value as Json;
-use service_allocators::NodePortRange;
 use service_client::source::Query;
+use service_controllers_diagnostics::input::installed::flag_of;
 use service_controllers_runtime::controller::Controller;
 
 use super::api::{Api, items, name_of, text};
@@ -125,29 +125,10 @@ pub(super) async fn static_pods(api: &Api) -> Outcome<Vec<Json>> {
     api.list(all.selected("labelSelector", STATIC_POD_SELECTOR)).await
 }
 
-pub(super) fn node_port_range(workload: &Json) -> Option<NodePortRange> {
-    let default = NodePortRange::default().to_string();
-    flag_of(&workload["spec"]["template"], "service-node-port-range", &default)?.parse().ok()
-}
-
 fn runs(pod: &Json, controller: Controller) -> bool {
     flag_of(pod, "controllers", "*")
         .and_then(|list| list.parse::<ControllerSelection>().ok())
         .is_some_and(|selection| selection.enables(controller))
-}
-
-/// Reads a flag or its variable from a pod or a pod template. Returns `None` if the manifest does not show the setting, for example because
-/// it comes from a ConfigMap.
-fn flag_of<'a>(pod: &'a Json, name: &str, default: &'a str) -> Option<&'a str> {
-    let container = &pod["spec"]["containers"][0];
-    let arguments = items(&container["command"]).chain(items(&container["args"]));
-    let words = arguments.flat_map(|argument| text(argument).split('='));
-    let flag = words.skip_while(|word| word.strip_prefix("--") != Some(name)).nth(1);
-    let variable_name = format!("SCM_{}", name.to_uppercase().replace('-', "_"));
-    match items(&container["env"]).find(|variable| variable["name"] == variable_name) {
-        Some(variable) => flag.or(variable["value"].as_str()),
-        None => flag.or(container["envFrom"].is_null().then_some(default)),
-    }
 }
 
 #[cfg(test)]

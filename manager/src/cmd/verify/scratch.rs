@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value as Json, json};
+use service_allocators::pools::SCRATCH_NAMESPACE_PREFIX;
 use service_client::source::Query;
 use tokio::time::{Instant, sleep};
 
@@ -23,7 +24,7 @@ const RENEW_EVERY: Duration = Duration::from_secs(3);
 const EXPIRE_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) fn new_name() -> String {
-    format!("service-verify-{:08x}", uuid::Uuid::new_v4().as_fields().0)
+    format!("{SCRATCH_NAMESPACE_PREFIX}{:08x}", uuid::Uuid::new_v4().as_fields().0)
 }
 
 /// The labels of every object of a run: those of `--labels`, and [`RUN_LABEL`].

@@ -23,7 +23,7 @@ pub(super) struct Services<'a> {
     controllers: &'a Controllers<'a>,
     path: String,
     pub(super) labels: BTreeMap<String, String>,
-    /// The addresses and ports that the run's Services have held. A pool may delay their reuse, so later steps do not request them.
+    /// The addresses and ports that the run's Services have held. The API server may be slow to free them, so later steps do not request them.
     used: Mutex<BTreeSet<Value>>,
 }
 

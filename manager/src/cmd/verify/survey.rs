@@ -1,7 +1,5 @@
 //! Finds out how a cluster allocates cluster IPs and node ports. kube-apiserver does not publish its flags, but when it rejects an invalid
 //! request, the error message names the valid ranges.
-//!
-//! A ServicePool may have a cool-down, during which a released value is not reused.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +11,16 @@ use service_api::crds;
 use service_client::source::Query;
 
 use super::api::{Api, NODE_PORT_RANGES, SERVICE_CIDRS, SERVICE_POOLS, items, text};
-use super::bands::{Band, Bands, HEADROOM_WITH_COOL_DOWN, MAX_HELD, Range, port_range};
+use super::bands::{Bands, MAX_HELD, Range, port_range};
 use super::installed::Installed;
 use super::outcome::{Outcome, Stop};
-use super::services::{Services, headless_spec, spec_requesting, values};
+use super::services::{Services, headless_spec, values};
 
 /// The beta API of ServiceCIDRs, which some providers enabled before Kubernetes 1.33.
 const BETA_SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1beta1/servicecidrs";
 /// A node port outside every possible range and pool. The API server tries to allocate a port before it validates the Service, so this
 /// port causes an allocation error. That error names the node port range.
 const IMPOSSIBLE_PORT: u32 = 70_000;
-/// The maximum number of dry runs in the search for values that are cooling down.
-const MAX_DRY_RUNS: usize = 1024;
 
 pub(super) struct Survey {
     /// The kind of a Service's first cluster IP.
@@ -97,9 +93,6 @@ impl Survey {
             // The labels come from the dry run's result, because admission may add labels that a pool's selector matches.
             bands.set_pools(&pools, &labels_of(&sample), &labels_of(namespace));
             bands.port_ranges = port_ranges;
-            for kind in Kind::ALL {
-                find_cooling_values(services, &mut bands, kind).await?;
-            }
         }
         let node_port_restriction =
             denial.map(Stop::Skip).or_else(|| bands.shortage(Kind::Port).map(Stop::Blocked));
@@ -152,32 +145,6 @@ async fn node_port_denial(services: &Services<'_>) -> Outcome<Option<String>> {
         Err(Stop::Skip(denial)) => Ok(Some(denial)),
         response => response.map(|_| None),
     }
-}
-
-/// Uses dry runs to find the values that are cooling down, and marks them as taken.
-///
-/// A pool's status lists these values only while the pool's controller runs. Without this check, repeated runs could use up the pool.
-async fn find_cooling_values(services: &Services<'_>, bands: &mut Bands, kind: Kind) -> Outcome<()> {
-    if !bands.has_cool_down(kind) {
-        return Ok(());
-    }
-    let free = bands.free(kind, Band::Lower, 0).chain(bands.free(kind, Band::Upper, 0));
-    let candidates: Vec<Value> = free.take(MAX_DRY_RUNS).collect();
-    let mut admitted = 0;
-    for value in candidates {
-        match services.try_dry_run(&services.manifest("survey", spec_requesting(value))).await {
-            Ok(Ok(_)) => admitted += 1,
-            Ok(Err(rejection)) if rejection.code < 500 => bands.mark_taken(value),
-            Ok(Err(rejection)) => return Err(rejection.into()),
-            // A policy forbids the Services that would have values of this kind.
-            Err(Stop::Skip(_)) => break,
-            Err(stop) => return Err(stop),
-        }
-        if admitted == HEADROOM_WITH_COOL_DOWN {
-            break;
-        }
-    }
-    Ok(())
 }
 
 pub(super) fn prefixes(service_cidr: &Json) -> impl Iterator<Item = ServicePrefix> {

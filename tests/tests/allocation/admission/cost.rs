@@ -102,7 +102,6 @@ async fn addresses_in(cluster: &Cluster, namespace: &str) -> Vec<Ipv4Addr> {
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn generated_names_are_admitted_from_a_cluster_wide_pool() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
-    cluster.configure(&json!({"failurePolicy": "Fail", "timeoutSeconds": 8})).await;
     let baseline = start_baseline_server().await;
     let ours = &cluster.server.target;
     tokio::join!(prefill(ours), prefill(&baseline.target));

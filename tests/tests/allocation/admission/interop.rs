@@ -38,7 +38,7 @@ async fn requests_that_kube_apiserver_would_accept_succeed() {
         ),
         (
             "racing creates",
-            the_slower_of_two_racing_applies_or_puts_becomes_an_update(&cluster, &others).boxed_local(),
+            the_slower_of_two_racing_applies_becomes_an_update(&cluster, &others).boxed_local(),
         ),
         ("relabelling", relabelling_into_another_pool_warns(&cluster).boxed_local()),
         ("renamed port", a_renamed_port_keeps_its_node_port_from_a_pool(&cluster).boxed_local()),
@@ -181,10 +181,7 @@ async fn the_lower_band_is_preferred_to_values_that_slow_requests_may_hold(
     assert!(address_of(&addresses[1]).starts_with("10.96.54."), "{addresses:?}");
 }
 
-async fn the_slower_of_two_racing_applies_or_puts_becomes_an_update(
-    cluster: &Cluster,
-    others: &OtherWebhooks,
-) {
+async fn the_slower_of_two_racing_applies_becomes_an_update(cluster: &Cluster, others: &OtherWebhooks) {
     let reserved = [("put", "10.96.55.1"), ("twin", "10.96.55.2")]
         .map(|(name, address)| json!({"namespace": "race", "name": name, "address": address}));
     let node_port_spec = json!({"type": "NodePort", "ports": [{"port": 80}]});
@@ -204,8 +201,10 @@ async fn the_slower_of_two_racing_applies_or_puts_becomes_an_update(
                 send(&cluster.server.client, method, &paths[1], &body),
             )
             .await;
-        assert_eq!((faster.code, slower.code), (201, 200), "{} {}", faster.json(), slower.json());
-        assert_eq!(slower.json()["spec"], faster.json()["spec"]);
+        // Admission cannot tell a PUT from a POST, which could be stored without the reserved address.
+        let expected = if method == "PUT" { 409 } else { 200 };
+        assert_eq!((faster.code, slower.code), (201, expected), "{} {}", faster.json(), slower.json());
+        assert!(method == "PUT" || slower.json()["spec"] == faster.json()["spec"], "{}", slower.json());
     }
 
     // The webhook sees the second request before the first is stored. Both requests are entitled to the reserved address.
@@ -217,11 +216,28 @@ async fn the_slower_of_two_racing_applies_or_puts_becomes_an_update(
         others.run_while_holding("twin", send(&client, "PATCH", &path, &held), second).await;
     assert_eq!((first.code, second.code), (201, 200), "{} {}", first.json(), second.json());
 
-    // kube-apiserver leaks the values that it allocated for the slower requests. None of those values belong to the pool, so a fourth
-    // Service still fits.
+    // The slower requests have leaked none of the pool's values, so a fourth Service still fits.
     cluster.create("race", "fourth", &node_port_spec).await;
     let again = cluster.post("race", "fourth", &node_port_spec).await;
     assert_eq!((again.code, &again.json()["reason"]), (409, &json!("AlreadyExists")));
+
+    // In a pool with room, the slower apply needs no retry. The port that it leaks is not chosen again.
+    cluster.create_team_pool("roomy", json!({"nodePorts": [span(30040, 30059)]})).await;
+    cluster.wait_until_synced().await;
+    let (path, body) =
+        (format!("{}/web?fieldManager=a", services_path("roomy")), service("web", &node_port_spec));
+    let held = with_instructions(body.clone(), EARLIER, &json!({"hold": true}));
+    let mut once = request("PATCH", &path, held.to_string().into()).unwrap();
+    once.headers_mut().insert("content-type", "application/apply-patch+yaml".parse().unwrap());
+    let slower = async { client.send(once).await.unwrap() };
+    let (slower, faster) =
+        others.run_while_holding("web", slower, send(&cluster.server.client, "PATCH", &path, &body)).await;
+    assert_eq!((faster.code, slower.code), (201, 200), "{}", slower.json());
+    // After this time, the claim alone no longer protects the leaked port.
+    sleep(Duration::from_secs(6)).await;
+    for number in 0..18 {
+        cluster.create("roomy", &format!("s{number}"), &node_port_spec).await;
+    }
 }
 
 async fn relabelling_into_another_pool_warns(cluster: &Cluster) {
@@ -257,6 +273,7 @@ async fn each_decision_is_logged(cluster: &Cluster) {
     cluster.assert_rejects("logged", "non-owner", &json!({"clusterIP": "10.96.57.1"}), "reserved").await;
     cluster.create("logged", "owner", &json!({})).await;
     let late = cluster.create("logged", "late", &json!({})).await;
+    cluster.create("logged", "fixed", &json!({"clusterIP": "10.96.0.57"})).await;
     let log: String = cluster.replicas.lock().iter().map(Process::output).collect();
     for (service, address, rule) in [
         ("web", "10.96.57.0", "Pool"),
@@ -270,6 +287,8 @@ async fn each_decision_is_logged(cluster: &Cluster) {
         let fields = ["servicepool=\"logged\"", address, &format!("rule=\"{rule}\"")];
         assert!(fields.iter().all(|field| line.contains(field)), "{line}");
     }
+    let requested = "allocated clusterIP 10.96.0.57 from the lower band of 10.96.0.0/16, as requested";
+    assert!(log.lines().any(|line| line.contains(requested) && line.contains("rule=\"Requested\"")), "{log}");
 }
 
 /// In API Priority and Fairness, a create keeps its seat during admission. The webhook needs seats too, to claim values and to read

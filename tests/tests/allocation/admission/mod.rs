@@ -5,10 +5,12 @@ mod control;
 mod cost;
 mod decoding;
 mod differential;
+mod holders;
 mod interop;
 mod lease;
 mod load;
 mod other_webhooks;
+mod required_pool;
 mod reserved_ports;
 mod restore;
 mod rules;
@@ -111,6 +113,17 @@ impl Cluster {
             paths.push(self.server.apply(&object).await.unwrap());
         }
         paths
+    }
+
+    /// Makes the webhook fail open, as the chart's `webhook.strict=false` does.
+    async fn fail_open(&self) {
+        self.configure(&json!({"failurePolicy": "Ignore"})).await;
+        let (path, probe) =
+            (format!("{}?dryRun=All", services_path("default")), service("probe", &node_port(0)));
+        eventually("the failure policy", async || {
+            (send(&self.server.client, "POST", &path, &probe).await.code != 500).then_some(())
+        })
+        .await;
     }
 
     async fn spawn(&self, account: Account, args: &[&str]) -> Process {

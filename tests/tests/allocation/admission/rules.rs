@@ -8,13 +8,12 @@ use service_tests::servers::process::clean_command;
 
 use super::*;
 
-const STRICT: &str = include_str!("../../../../manifests/webhook-strict/strict.yaml");
-
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn pools_and_ranges_are_enforced_and_audited() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     let ledger = cluster.start_ledger(&["--protect-addresses"]).await;
+    a_dry_run_passes_next_to_an_excluded_port(&cluster).await;
     reservations_apply_to_all_services_and_survive_recreation(&cluster).await;
     define_reservations(&cluster.server.client).await;
     cluster.wait_until_synced().await;
@@ -29,16 +28,49 @@ async fn pools_and_ranges_are_enforced_and_audited() {
     pools_keep_their_promises_when_pools_change(&cluster).await;
     team_pools_nest_in_a_cluster_pool(&cluster).await;
     dry_runs_pass_with_several_service_cidrs(&cluster).await;
-    cluster.remove_replica().kill().await.unwrap();
+    system_services_avoid_what_the_rules_withhold(&cluster).await;
+    an_outage_rejects_only_requests_that_allocate(&cluster).await;
+    cluster.fail_open().await;
     violations_are_reported(&cluster, &ledger).await;
-    system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;
-    strict_mode_without_replicas_rejects_requests_that_allocate(&cluster).await;
 
     // No finalizer blocks the deletion of a range once the ledger is gone.
     ledger.kill().await.unwrap();
     let range = format!("{OWN}/nodeportranges/static");
     remove(&cluster.server.client, &range).await;
     assert_eq!(cluster.server.client.get(&range).await.unwrap().0, 404);
+}
+
+/// The pool of the manifest, on a small cluster that then gets a second range.
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn one_pool_follows_the_ranges_and_bands_of_the_cluster() {
+    let cluster = Cluster::with_cidrs("KUBEBUILDER_ASSETS", 1, ["10.96.0.0/27", "fd00:96::/123"]).await;
+    let _ledger = cluster.start_ledger(&[]).await;
+    let client = &cluster.server.client;
+    let mut pool: Value =
+        serde_saphyr::from_str(include_str!("../../../../manifests/kind-pool.yaml")).unwrap();
+    let path = create_object(client, "ServicePool", "cluster", pool["spec"].take()).await;
+    cluster.wait_until_synced().await;
+    let spec = with(node_port(0), &json!({"ipFamilyPolicy": "RequireDualStack"}));
+    for number in 0..14 {
+        let stored = cluster.create("default", &format!("web-{number}"), &spec).await;
+        let v6: std::net::Ipv6Addr = stored["clusterIPs"][1].as_str().unwrap().parse().unwrap();
+        let v4: std::net::Ipv4Addr = address_of(&stored).parse().unwrap();
+        assert!(v4.octets()[3] > 16 && v6.octets()[15] > 16 && port_of(&stored) > 30085, "{stored}");
+    }
+
+    // The upper band of the first range is full now.
+    let added = json!({"metadata": {"name": "added"}, "spec": {"cidrs": ["172.20.0.0/24"]}});
+    call_ok(client, "POST", SERVICE_CIDRS, &added).await;
+    let is_counted = |pool: &Value| pool["status"]["ipv4"]["upper"]["free"] == 238;
+    cluster.server.until("the added range", &path, is_counted).await.unwrap();
+    cluster.wait_until_synced().await;
+    let address = address_of(&cluster.create("default", "later", &json!({})).await).to_owned();
+    assert!(address.starts_with("172.20.0."), "{address}");
+    let line = format!("allocated clusterIP {address} from the upper band of ServicePool cluster");
+    eventually(&line, async || cluster.replicas.lock()[0].output().contains(&line).then_some(())).await;
+    let ready = call_ok(client, "GET", &path, &Value::Null).await["status"]["conditions"][0].take();
+    assert_eq!((&ready["status"], &ready["message"]), (&json!("True"), &json!("the pool is in use")));
 }
 
 async fn reservations_apply_to_all_services_and_survive_recreation(cluster: &Cluster) {
@@ -425,38 +457,45 @@ async fn violations_are_reported(cluster: &Cluster, ledger: &Process) {
     cluster.wait_for_condition("servicepools/tiny", "NoViolations").await;
 }
 
-/// With `failurePolicy: Fail` and no running replica, every request that calls the webhook fails. So these requests succeed only if the
-/// default configuration exempts them.
-async fn system_services_and_metadata_do_not_wait_for_the_webhook(cluster: &Cluster) {
-    cluster.configure(&json!({"failurePolicy": "Fail"})).await;
-    eventually("the failure policy", async || {
-        (cluster.post("default", "ordinary", &json!({})).await.code == 500).then_some(())
-    })
-    .await;
-    cluster.create("kube-system", "metrics", &json!({})).await;
-    the_api_server_service_is_admitted(cluster).await;
-    let metadata = json!({"metadata": {"labels": {"a": "b"}, "annotations": {"a": "b"}}});
-    call_ok(&cluster.server.client, "PATCH", &format!("{}/ordinary", services_path("default")), &metadata)
-        .await;
+/// Most node ports are excluded by now, and half of the addresses are in the pool `all`.
+async fn system_services_avoid_what_the_rules_withhold(cluster: &Cluster) {
+    for number in 0..6 {
+        let spec = cluster.create("kube-system", &format!("add-on-{number}"), &node_port(0)).await;
+        let is_in_pool = address_of(&spec).split('.').nth(2).unwrap().parse::<u8>().unwrap() >= 128;
+        assert!(port_of(&spec) >= 32100 && is_in_pool, "{spec}");
+    }
+    let response = cluster.post("kube-system", "fixed", &node_port(30600)).await;
+    assert!(response.code == 201 && response.warnings().concat().contains("excluded by"), "{response:?}");
 }
 
-async fn strict_mode_without_replicas_rejects_requests_that_allocate(cluster: &Cluster) {
+/// In a dry run, kube-apiserver gives the second port the number after the first, which is excluded. No pool may exist yet, or the
+/// webhook would choose that port.
+async fn a_dry_run_passes_next_to_an_excluded_port(cluster: &Cluster) {
+    let client = &cluster.server.client;
+    let dry_run = format!("{}?dryRun=All", services_path("default"));
+    let range = create_object(
+        client,
+        "NodePortRange",
+        "agents",
+        with(span(30080, 30085), &json!({"role": "Excluded"})),
+    )
+    .await;
+    cluster.wait_until_synced().await;
+    let with_port = |number: u16| {
+        let ports = json!([{"name": "http", "port": 80, "nodePort": number}, {"name": "https", "port": 443}]);
+        service("dry", &json!({"type": "NodePort", "ports": ports}))
+    };
+    call_ok(client, "POST", &dry_run, &with_port(30079)).await;
+    assert_eq!(client.call("POST", &dry_run, &with_port(30080)).await.unwrap().0, 403);
+    remove(client, &range).await;
+}
+
+/// Stops the only replica.
+async fn an_outage_rejects_only_requests_that_allocate(cluster: &Cluster) {
     let client = &cluster.server.client;
     let path = format!("{}/blue-green", services_path("default"));
-    let web = service("blue-green", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
-    cluster.configure(&json!({})).await;
-    eventually("the default configuration", async || {
-        (client.call("POST", &services_path("default"), &web).await.unwrap().0 == 201).then_some(())
-    })
-    .await;
-    let patch = account::documents(STRICT).unwrap().remove(0);
-    cluster
-        .configure(&json!({"failurePolicy": patch[0]["value"], "matchConditions": patch[1]["value"]}))
-        .await;
-    eventually("strict mode", async || {
-        (cluster.post("default", "blue-green", &json!({})).await.code == 500).then_some(())
-    })
-    .await;
+    cluster.create("default", "blue-green", &node_port(0)).await;
+    cluster.remove_replica().kill().await.unwrap();
     cluster.assert_rejects("default", "late", &json!({}), "failed calling webhook").await;
     cluster.create("kube-system", "logs", &json!({})).await;
     cluster.create("default", "headless", &json!({"clusterIP": "None"})).await;
@@ -523,8 +562,5 @@ async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variab
     assert!(!report.contains("Outside every range"), "{report}");
 
     // Check that the match conditions also work with the CEL version of older servers.
-    cluster.remove_replica().kill().await.unwrap();
-    cluster.create("default", "ordinary", &json!({})).await;
-    system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;
-    strict_mode_without_replicas_rejects_requests_that_allocate(&cluster).await;
+    an_outage_rejects_only_requests_that_allocate(&cluster).await;
 }

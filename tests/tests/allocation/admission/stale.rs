@@ -8,7 +8,7 @@ const POOL_CRD: &str =
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn the_webhook_does_not_enforce_pools_while_its_cache_is_stale() {
+async fn the_failure_policy_decides_a_rejection_that_rests_on_a_stale_cache() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     let client = &cluster.server.client;
     cluster.create_team_pool("gold", json!({"nodePorts": [span(31000, 31007)], "exclusive": true})).await;
@@ -23,7 +23,12 @@ async fn the_webhook_does_not_enforce_pools_while_its_cache_is_stale() {
     eventually("the failure of the watch", async || logged("missing RBAC permission")).await;
     remove(client, &format!("{OWN}/servicepools/gold")).await;
 
-    cluster.create("default", "web", &node_port(31003)).await;
+    cluster.assert_rejects("default", "web", &node_port(31003), "failed calling webhook").await;
+    cluster.configure(&json!({"failurePolicy": "Ignore"})).await;
+    eventually("the failure policy", async || {
+        (cluster.post("default", "web", &node_port(31003)).await.code == 201).then_some(())
+    })
+    .await;
     assert!(logged("its cache of servicepools is stale").is_some());
     let chosen = cluster.post("gold", "member", &node_port(0)).await;
     assert_eq!(chosen.code, 201, "{}", chosen.json());

@@ -24,7 +24,7 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
     let others = OtherWebhooks::install(&cluster).await;
     // A request must not succeed merely because the webhook timed out.
-    cluster.configure(&json!({"failurePolicy": "Fail", "timeoutSeconds": 8})).await;
+    cluster.configure(&json!({"timeoutSeconds": 8})).await;
     let reserved = [("held-earlier", 31110), ("held-validating", 31111), ("held-later", 31112)]
         .map(|(name, port)| json!({"namespace": "reserved", "name": name, "nodePort": port}));
     // Each scenario has its own namespace and pool, which have the scenario's name. The scenario `default` uses no pool.

@@ -204,6 +204,7 @@ async fn verify_passes_with_working_or_uninstalled_components_and_fails_with_sto
 
     cluster.remove_replica().kill().await.unwrap();
     ledger.kill().await.unwrap();
+    cluster.fail_open().await;
     let stopped = "verify --steps=webhook,port-records,pool --pools --timeout=1s";
     cluster
         .assert_command(
@@ -252,6 +253,7 @@ async fn verify_passes_with_a_dual_stack_default_and_fails_if_the_webhook_cannot
 #[ignore = "needs kube-apiserver"]
 async fn probe_and_verify_pods_are_admitted_under_restricted_pod_security_and_a_max_limit_request_ratio() {
     let cluster = Cluster::start("KUBE_BIN", 0).await;
+    cluster.fail_open().await;
     let client = &cluster.server.client;
     cluster.add_idle_node().await;
     let limits = json!([{"type": "Container", "maxLimitRequestRatio": {"cpu": "1", "memory": "1"}}]);
@@ -284,7 +286,6 @@ async fn verify_passes_with_a_cluster_wide_pool_and_fails_with_a_wrong_flag_or_a
         "coolDownSeconds": 600,
         "fallback": "Forbidden",
     });
-    cluster.configure(&json!({"failurePolicy": "Fail"})).await;
     create_object(&cluster.server.client, "ServicePool", "all", pool).await;
     cluster
         .assert_command(
@@ -328,6 +329,7 @@ async fn verify_passes_with_a_cluster_wide_pool_and_fails_with_a_wrong_flag_or_a
 #[ignore = "needs kube-apiserver"]
 async fn verify_fails_for_unready_pods_unless_their_node_is_down() {
     let cluster = Cluster::start("KUBE_BIN", 0).await;
+    cluster.fail_open().await;
     cluster.authorize_verifier().await;
     for name in ["idle", "second", "down"] {
         let node = json!({"metadata": {"name": name}, "status": readiness(name != "down")});

@@ -98,17 +98,17 @@ async fn verify_respects_an_existing_pool_and_never_exhausts_it() {
 }
 
 #[tokio::test]
-async fn ports_that_are_cooling_down_count_as_used_even_without_a_pool_status() {
+async fn verify_leaves_nothing_cooling_down() {
     let lab = Lab::with(&[]).await;
-    let spec = json!({"nodePorts": [{"firstPort": 31000, "lastPort": 31065}], "coolDownSeconds": 600});
+    // The twelve Services below need every port of the pool.
+    let spec = json!({"addresses": ["10.96.16.0/28"], "nodePorts": [{"firstPort": 31000, "lastPort": 31011}],
+        "coolDownSeconds": 86400, "fallback": "Forbidden"});
     lab.send("POST", &format!("{OWN}/servicepools"), pool(&spec)).await;
-    let without_status: Fault = |exchange| {
-        if exchange.is("GET", "/servicepools") {
-            exchange.replace("/items/0/status", Value::Null);
-        }
-    };
-    lab.verify("--steps=upper-band", without_status).await.assert(0, &["1 passed"]);
-    lab.verify("--steps=port-records", without_status).await.assert(2, &["fewer than 64 node ports"]);
+    lab.verify("--steps=upper-band,port-records,release", NO_FAULT).await.assert(0, &["3 passed"]);
+    for index in 0..12 {
+        let service = json!({"metadata": {"name": format!("s{index}")}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}});
+        lab.send("POST", "/api/v1/namespaces/default/services", service).await;
+    }
 }
 
 #[tokio::test]

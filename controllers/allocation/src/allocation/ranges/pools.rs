@@ -146,10 +146,12 @@ pub(crate) fn reservations_condition(messages: Vec<String>) -> DesiredCondition 
 
 /// The end of the Ready message, which names the parts of a pool that are outside all ranges.
 fn outside_ranges_suffix(cache: &LedgerCache, name: &str) -> String {
-    let all = cache.pool_state().outside(cache.allocations());
-    let outside_parts: Vec<String> =
-        all.into_iter().filter(|fault| fault.pool == name).map(|fault| fault.text).collect();
-    if outside_parts.is_empty() { String::new() } else { format!("; {}", few(outside_parts.into_iter())) }
+    let faults = cache.pool_state().outside_of(name, cache.allocations());
+    if faults.is_empty() {
+        String::new()
+    } else {
+        format!("; {}", few(faults.into_iter().map(|fault| fault.text)))
+    }
 }
 
 /// The merge patch that replaces the whole status. It removes the fields that the new status omits.

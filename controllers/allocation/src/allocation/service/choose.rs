@@ -10,7 +10,7 @@
 use k8s_openapi::api::core::v1::Service;
 use rand::Rng;
 use service_allocators::plan::PriorAllocations;
-use service_allocators::pools::{Chooser, Hints, Seconds, Value};
+use service_allocators::pools::{Chooser, Hints, Seconds, Value, is_system_service};
 use service_allocators::{AddressError, FailureCause, PlanError, PortError, ServiceKey};
 use service_api::crds::nodeport::Purpose;
 use service_api::service::{ports, spec_of};
@@ -32,6 +32,12 @@ pub(super) fn fill_in_values(
     now: Seconds,
     rng: &mut impl Rng,
 ) -> Result<Service, Problem> {
+    let (labels, required) = (cache.labels(key.namespace()), cache.required_pool(key.namespace()));
+    if let Err(unmet) = cache.pool_state().check_required(pending, Some(labels), required)
+        && !is_system_service(key)
+    {
+        return Err(Problem { reason: Reason::PoolRequired, message: unmet.to_string(), cause: None });
+    }
     // `hints.leaked` lists values that look free but that the API server will probably refuse. The `Chooser` avoids them, so the rejected
     // values go there.
     let mut hints = Hints::default();
@@ -41,7 +47,7 @@ pub(super) fn fill_in_values(
         .filter_map(Record::value)
         .collect();
     let mut plan_with = |reusable: &PriorAllocations| {
-        let chooser = Chooser::new(cache.pool_state(), pending, cache.labels(key.namespace()), now, rng);
+        let chooser = Chooser::new(cache.pool_state(), pending, labels, now, rng);
         let mut service = pending.clone();
         let planned =
             cache.allocations().plan_missing(&mut service, reusable, &mut chooser.with_hints(&hints));

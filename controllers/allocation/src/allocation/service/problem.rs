@@ -21,6 +21,8 @@ pub(super) enum Reason {
     PortRangeFull,
     /// The choice failed although no range is full, for example because the cluster lacks the requested IP family.
     AllocationFailed,
+    /// The annotation `require-pool` does not hold.
+    PoolRequired,
     ClusterIpOutOfRange,
     ClusterIpAlreadyAllocated,
     PortAlreadyAllocated,
@@ -33,6 +35,7 @@ impl Reason {
             Self::ServiceCidrFull => "ServiceCIDRFull",
             Self::PortRangeFull => "PortRangeFull",
             Self::AllocationFailed => "AllocationFailed",
+            Self::PoolRequired => "PoolRequired",
             Self::ClusterIpOutOfRange => "ClusterIPOutOfRange",
             Self::ClusterIpAlreadyAllocated => "ClusterIPAlreadyAllocated",
             Self::PortAlreadyAllocated => "PortAlreadyAllocated",
@@ -44,7 +47,7 @@ impl Reason {
         match self {
             Self::ClusterIpOutOfRange | Self::ClusterIpAlreadyAllocated => Some(Controller::Addresses),
             Self::PortAlreadyAllocated => Some(Controller::NodePorts),
-            Self::ServiceCidrFull | Self::PortRangeFull | Self::AllocationFailed => None,
+            Self::ServiceCidrFull | Self::PortRangeFull | Self::AllocationFailed | Self::PoolRequired => None,
         }
     }
 }

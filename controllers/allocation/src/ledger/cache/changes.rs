@@ -2,10 +2,11 @@
 //!
 //! A *record* is an IPAddress or NodePort object. The *holders* of an address or port are the Services that it is allocated to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use service_allocators::ServiceKey;
+use service_allocators::pools::{Pools, Value};
 
 use super::LedgerCache;
 use crate::report::trigger::Event;
@@ -21,14 +22,16 @@ pub struct Changes {
     pub(crate) services: BTreeMap<ServiceKey, ChangeCause>,
     /// Whether a ServiceCIDR, a NodePortRange or a ServicePool changed, or the server began to serve another resource kind.
     pub(crate) ranges: bool,
-    /// Whether the usage or the status of a range or pool may have changed.
+    /// Whether the usage or the status of a range may have changed.
     pub(crate) usage: bool,
+    /// The ServicePools whose status may have to change.
+    pub(crate) pools: BTreeSet<String>,
 }
 
 impl Changes {
     /// Whether nothing changed.
     pub(crate) fn is_empty(&self) -> bool {
-        self.services.is_empty() && !self.ranges && !self.usage
+        self.services.is_empty() && !self.ranges && !self.usage && self.pools.is_empty()
     }
 }
 
@@ -54,9 +57,22 @@ impl ChangeLog {
         self.pending.ranges = true;
     }
 
-    /// The usage or the status of a range or pool may have changed.
+    /// The usage or the status of a range may have changed.
     pub(super) const fn note_usage_change(&mut self) {
         self.pending.usage = true;
+    }
+
+    /// Each of `values` may have been allocated or released.
+    pub(super) fn note_values(&mut self, pools: &Pools, values: impl IntoIterator<Item = Value>) {
+        self.note_usage_change();
+        self.note_pools(values.into_iter().flat_map(|value| pools.accounting_for(value)));
+    }
+
+    /// The status of these pools may have to change.
+    pub(super) fn note_pools<'a>(&mut self, names: impl IntoIterator<Item = &'a str>) {
+        if !self.is_muted {
+            self.pending.pools.extend(names.into_iter().map(str::to_owned));
+        }
     }
 }
 

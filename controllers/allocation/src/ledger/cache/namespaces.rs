@@ -1,4 +1,4 @@
-//! Caches the labels of namespaces. A ServicePool uses these labels to select Services.
+//! Caches the labels of namespaces, by which a ServicePool selects Services, and the pools that namespaces require.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,7 @@ use foldhash::{HashMap, HashSet};
 use service_allocators::ServiceKey;
 
 use super::LedgerCache;
+use crate::report::trigger::Event;
 
 type Labels = BTreeMap<String, String>;
 
@@ -14,6 +15,8 @@ static NO_LABELS: Labels = Labels::new();
 #[derive(Debug, Default)]
 pub(super) struct Namespaces {
     pub(super) labels: HashMap<String, Labels>,
+    /// The values of the annotation `require-pool`.
+    required_pools: HashMap<String, String>,
     /// The namespaces that are not cached yet, although a watch has already delivered Services in them.
     awaited: BTreeSet<String>,
 }
@@ -22,6 +25,25 @@ impl LedgerCache {
     /// The labels of a namespace.
     pub(crate) fn labels(&self, namespace: &str) -> &BTreeMap<String, String> {
         self.namespaces.labels.get(namespace).unwrap_or(&NO_LABELS)
+    }
+
+    /// The value of a namespace's annotation `require-pool`.
+    pub(crate) fn required_pool(&self, namespace: &str) -> Option<&str> {
+        self.namespaces.required_pools.get(namespace).map(String::as_str)
+    }
+
+    pub(crate) fn set_required_pool(&mut self, namespace: &str, pool: Option<&str>) {
+        if self.required_pool(namespace) == pool {
+            return;
+        }
+        match pool {
+            Some(pool) => self.namespaces.required_pools.insert(namespace.to_owned(), pool.to_owned()),
+            None => self.namespaces.required_pools.remove(namespace),
+        };
+        let pending = self.pending_services().iter().filter(|key| key.namespace() == namespace);
+        for key in pending.cloned().collect::<Vec<_>>() {
+            self.changes.note_service_change(&key, &(Event::RangesOrPools, None));
+        }
     }
 
     /// Records that a Service is cached without its namespace.
@@ -47,6 +69,7 @@ impl LedgerCache {
 
     pub(in crate::ledger) fn remove_namespace(&mut self, name: &str) {
         self.namespaces.labels.remove(name);
+        self.namespaces.required_pools.remove(name);
     }
 
     pub(in crate::ledger) fn namespaces(&self) -> impl Iterator<Item = &str> {

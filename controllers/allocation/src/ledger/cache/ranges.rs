@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::networking::v1::ServiceCIDR;
-use service_allocators::pools::have_same_rules;
+use kube::ResourceExt as _;
+use service_allocators::pools::{Value, have_same_rules};
 use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{ClusterFamilies, Family, NodePortRange};
 use service_api::crds::{self, Role, ServicePool};
@@ -35,10 +36,21 @@ impl LedgerCache {
     }
 
     pub(crate) fn set_cidr(&mut self, cidr: &ServiceCIDR) {
-        let name = cidr.metadata.name.as_deref().unwrap_or_default();
-        if let Err(error) = self.tracker.set_cidr(cidr) {
+        self.set_cidrs(std::slice::from_ref(cidr));
+    }
+
+    pub(in crate::ledger) fn set_cidrs(&mut self, cidrs: &[ServiceCIDR]) {
+        for (name, error) in self.tracker.ledger.addresses.set_service_cidrs(cidrs) {
             tracing::warn!(servicecidr = name, %error, "ServiceCIDR is unusable");
         }
+        for cidr in cidrs {
+            self.store_cidr(cidr);
+        }
+        self.on_range_spec_change();
+    }
+
+    fn store_cidr(&mut self, cidr: &ServiceCIDR) {
+        let name = cidr.metadata.name.as_deref().unwrap_or_default();
         let nets = cidr.spec.as_ref().and_then(|s| s.cidrs.as_deref()).unwrap_or_default();
         let family = |text: &String| text.parse::<ipnet::IpNet>().ok().map(|net| Family::of(net.addr()));
         if name == DEFAULT_CIDR
@@ -51,7 +63,6 @@ impl LedgerCache {
             };
         }
         self.ranges.cidrs.insert(name.to_owned(), cidr.clone());
-        self.on_range_spec_change();
     }
 
     pub(in crate::ledger) fn remove_cidr(&mut self, name: &str) {
@@ -67,19 +78,34 @@ impl LedgerCache {
 
     /// Adds or updates a NodePortRange. The NodePortRange named [`DEFAULT_RANGE`] replaces the range of `--service-node-port-range`.
     pub(crate) fn set_port_range(&mut self, range: &crds::NodePortRange) {
-        let name = range.metadata.name.clone().unwrap_or_default();
-        let is_unchanged = |old: &crds::NodePortRange| {
-            old.spec == range.spec && old.metadata.deletion_timestamp == range.metadata.deletion_timestamp
-        };
-        let is_status_only = self.ranges.ports.get(&name).is_some_and(is_unchanged);
-        if !is_status_only && !self.tracker.set_port_range(range) {
+        self.set_port_ranges(std::slice::from_ref(range));
+    }
+
+    pub(in crate::ledger) fn set_port_ranges(&mut self, ranges: &[crds::NodePortRange]) {
+        let mut changed = Vec::new();
+        for range in ranges {
+            let old = self.ranges.ports.insert(range.name_any(), range.clone());
+            let is_status_only = old.is_some_and(|old| {
+                old.spec == range.spec && old.metadata.deletion_timestamp == range.metadata.deletion_timestamp
+            });
+            changed.extend((!is_status_only).then_some(range));
+        }
+        // If only the status of a range changed, no Service is affected. Only the controller that writes the status is notified.
+        if changed.is_empty() {
+            return self.changes.note_usage_change();
+        }
+        for name in self.tracker.set_port_ranges(changed) {
             tracing::warn!(nodeportrange = name, "NodePortRange has no valid ports");
         }
-        if name == DEFAULT_RANGE && range.metadata.deletion_timestamp.is_some() {
+        if self
+            .ranges
+            .ports
+            .get(DEFAULT_RANGE)
+            .is_some_and(|range| range.metadata.deletion_timestamp.is_some())
+        {
             self.restore_configured_ports();
         }
-        self.ranges.ports.insert(name, range.clone());
-        self.on_range_update(is_status_only);
+        self.on_range_spec_change();
     }
 
     pub(in crate::ledger) fn remove_port_range(&mut self, name: &str) {
@@ -106,35 +132,41 @@ impl LedgerCache {
     }
 
     pub(crate) fn set_pool(&mut self, pool: ServicePool) {
-        for fault in self.tracker.set_pool(&pool) {
-            tracing::warn!(servicepool = fault.pool, "{}", fault.text);
+        self.set_pools(vec![pool]);
+    }
+
+    pub(in crate::ledger) fn set_pools(&mut self, pools: Vec<ServicePool>) {
+        self.tracker.set_pools(&pools);
+        let mut have_rules_changed = false;
+        for pool in pools {
+            if let Some(status) = &pool.status {
+                self.tracker.pools.restore_ports(status.cooling_ports.clone());
+                // A value that the status saves may belong to another pool by now.
+                let cooling = status.cooling_down.iter().filter_map(|saved| Value::parse(&saved.value));
+                self.changes.note_pools(cooling.flat_map(|value| self.tracker.pools.accounting_for(value)));
+            }
+            let name = pool.name_any();
+            have_rules_changed |= self.ranges.pools.get(&name).is_none_or(|old| !have_same_rules(old, &pool));
+            self.changes.note_pools([name.as_str()]);
+            self.ranges.pools.insert(name, pool);
         }
-        if let Some(status) = &pool.status {
-            self.tracker.pools.restore_ports(status.cooling_ports.clone());
+        if have_rules_changed {
+            self.on_pool_spec_change();
         }
-        let name = pool.metadata.name.clone().unwrap_or_default();
-        let is_status_only = self.ranges.pools.get(&name).is_some_and(|old| have_same_rules(old, &pool));
-        if !is_status_only {
-            self.users.invalidate();
-        }
-        self.ranges.pools.insert(name, pool);
-        self.on_range_update(is_status_only);
     }
 
     pub(crate) fn remove_pool(&mut self, name: &str) {
         self.tracker.remove_pool(name);
-        self.users.invalidate();
         self.ranges.pools.remove(name);
-        self.on_range_spec_change();
+        self.on_pool_spec_change();
     }
 
-    /// If only the status of a range or pool changed, no Service is affected. Only the controller that writes the status is notified.
-    fn on_range_update(&mut self, is_status_only: bool) {
-        if is_status_only {
-            self.changes.note_usage_change();
-        } else {
-            self.on_range_spec_change();
+    fn on_pool_spec_change(&mut self) {
+        for fault in self.tracker.new_faults() {
+            tracing::warn!(servicepool = fault.pool, "{}", fault.text);
         }
+        self.users.invalidate();
+        self.on_range_spec_change();
     }
 
     pub(crate) fn set_mode(&mut self, mode: Mode) {
@@ -168,5 +200,40 @@ impl LedgerCache {
         self.violations.index = None;
         self.changes.note_range_change();
         self.enqueue_pending();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use service_allocators::{PortSharing, ServiceKey};
+
+    use super::*;
+
+    #[test]
+    fn a_service_changes_only_the_pools_that_concern_it() {
+        let mut cache = LedgerCache::new(NodePortRange::default(), PortSharing::WithinService);
+        let span = |first: u16| json!([{"firstPort": first, "lastPort": first + 9}]);
+        let none = json!({"matchLabels": {"no": "service"}});
+        let reservation = json!({"nodePort": 30031, "namespace": "shop", "name": "web"});
+        let pools = json!([
+            {"metadata": {"name": "selects"}, "spec": {"nodePorts": span(30000)}},
+            {"metadata": {"name": "lists"}, "spec": {"nodePorts": span(30010), "serviceSelector": none}},
+            {"metadata": {"name": "cools"}, "spec": {"nodePorts": span(30015), "serviceSelector": none, "priority": -1, "coolDownSeconds": 9}},
+            {"metadata": {"name": "reserves"}, "spec": {"nodePorts": span(30030), "serviceSelector": none, "reservations": [reservation]}},
+            {"metadata": {"name": "unrelated"}, "spec": {"nodePorts": span(30040), "serviceSelector": none}},
+        ]);
+        cache.set_pools(serde_json::from_value(pools).unwrap());
+        cache.index_violations(0);
+        assert_eq!(cache.take_changes().pools.len(), 5);
+
+        let service = json!({"metadata": {"namespace": "shop", "name": "web"},
+            "spec": {"type": "NodePort", "ports": [{"port": 80, "nodePort": 30016}]}});
+        cache.set_service(&serde_json::from_value(service).unwrap(), 0);
+        let added = cache.take_changes();
+        assert_eq!(Vec::from_iter(&added.pools), ["cools", "lists", "reserves", "selects"]);
+        assert!(!added.ranges);
+        cache.remove_service(&ServiceKey::new("shop", "web"), 0);
+        assert_eq!(cache.take_changes().pools, added.pools);
     }
 }

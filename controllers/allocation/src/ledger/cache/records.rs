@@ -142,7 +142,7 @@ impl LedgerCache {
             return;
         }
         if old.is_none_or(|old| old.port != record.port) {
-            self.changes.note_usage_change();
+            self.changes.note_values(&self.tracker.pools, record.value());
         }
         let change = if old.is_some() { RecordChange::Updated } else { RecordChange::Added };
         let name = (!self.changes.is_muted()).then(|| (*record.name).into());
@@ -193,7 +193,7 @@ impl LedgerCache {
             self.records.lost.insert((kind, name.into()));
         }
         self.notify_services_of(&old, &(kind.event(RecordChange::Deleted), Some(name.into())));
-        self.changes.note_usage_change();
+        self.changes.note_values(&self.tracker.pools, old.value());
         if !old.is_assumed() {
             self.enqueue_pending();
         }

@@ -140,7 +140,6 @@ impl LedgerCache {
         self.update_indexes(key, Some(&old), None, now);
         self.recheck_service(key, now);
         self.changes.note_service_change(key, &(Event::ServiceDeleted, None));
-        self.changes.note_usage_change();
         // Another Service may be waiting for one of the released values.
         for address in old.addresses() {
             self.notify_address_holders(*address, &(Event::ValueReleased, None));
@@ -189,8 +188,10 @@ impl LedgerCache {
         self.tracker.move_addresses(key, old_addresses, new_addresses, now);
         self.update_unbound(old_addresses.iter().chain(new_addresses).copied());
         if old_addresses != new_addresses || old_ports.is_some() || new_ports.is_some() {
-            self.changes.note_usage_change();
+            self.changes
+                .note_values(&self.tracker.pools, old.into_iter().chain(new).flat_map(CachedService::values));
         }
+        self.changes.note_pools(self.tracker.pools.reserving_for(key));
 
         if new.and_then(CachedService::pending).is_some() {
             self.services.pending.insert(key.clone());

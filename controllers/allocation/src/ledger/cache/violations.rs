@@ -47,7 +47,12 @@ impl LedgerCache {
             self.violations().any(|(_, violation)| violation.until.is_some_and(|until| until <= now));
         if expired || self.violations.index.is_none() {
             let all = self.services.by_key.keys().map(|key| (key.clone(), self.violations_of(key, now)));
-            self.violations.index = Some(all.filter(|(_, found)| !found.is_empty()).collect());
+            let index: BTreeMap<_, _> = all.filter(|(_, found)| !found.is_empty()).collect();
+            if expired {
+                // A value that is no longer reserved may now break the rule of another pool.
+                self.changes.note_pools(index.values().flatten().filter_map(Violation::pool));
+            }
+            self.violations.index = Some(index);
         }
     }
 
@@ -66,8 +71,10 @@ impl LedgerCache {
         }
         let Some(mut index) = self.violations.index.take() else { return };
         let found = self.violations_of(key, now);
-        if index.remove(key).unwrap_or_default() != found {
+        let before = index.remove(key).unwrap_or_default();
+        if before != found {
             self.changes.note_usage_change();
+            self.changes.note_pools(before.iter().chain(&found).filter_map(Violation::pool));
         }
         if !found.is_empty() {
             index.insert(key.clone(), found);

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::Family;
-use service_allocators::pools::{Value, Violation, is_system_service, values_of};
+use service_allocators::pools::{Value, Violation, values_of};
 use service_api::service;
 
-use super::{Decision, Input, Reason};
+use super::{Decision, Input, Reason, WaitReason};
 use crate::report::words::few;
 use crate::webhook::review::Change;
 
 impl Input<'_> {
-    /// Rejects the request if one of `values` breaks a rule. A system Service (see `is_system_service`) gets warnings instead.
+    /// Rejects the request if one of `values` breaks a rule. A system Service (see `Change::is_system`) gets warnings instead.
     /// Any Service gets a warning for a value that its pool allows only as a fallback.
     pub(super) fn check(&self, values: &[Value]) -> Decision {
         let found = self.violations(&self.change.new, values);
@@ -23,13 +23,29 @@ impl Input<'_> {
             .iter()
             .map(|violation| (violation.rejection(), Reason::from(violation)))
             .chain(values.iter().filter_map(|value| self.conflict_with_node_port(*value)));
-        if !is_system_service(&self.change.key)
+        if !self.change.is_system
             && let Some((message, reason)) = broken.next()
         {
             return Decision::reject(message, reason);
         }
         let warnings = broken.map(|(message, _)| message).chain(fallbacks.iter().map(ToString::to_string));
         Decision { warnings: warnings.collect(), ..Decision::default() }
+    }
+
+    /// Rejects a request that allocates, unless the annotations `require-pool` hold. A system Service gets a warning instead.
+    pub(super) fn check_required_pool(&self) -> Decision {
+        let checked = self.cache.pool_state().check_required(
+            &self.change.new,
+            Some(self.namespace),
+            self.required_pool,
+        );
+        let Some(unmet) = checked.err().filter(|_| self.change.allocates) else { return Decision::default() };
+        if self.change.is_system {
+            return Decision { warnings: vec![unmet.to_string()], ..Decision::default() };
+        }
+        let reason = Reason { value: None, pool: None, rule: "PoolRequired" };
+        // The pool may have been created just before the Service.
+        Decision { wait_reason: Some(WaitReason::CacheMayLag), ..Decision::reject(unmet.to_string(), reason) }
     }
 
     /// The message and reason for a rejection, if a user has taken the port by creating a NodePort. The API server does not check that.

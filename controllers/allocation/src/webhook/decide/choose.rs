@@ -1,17 +1,16 @@
 //! Uses the planner of `service-allocators` to choose the cluster IPs and node ports that a Service leaves unset.
 //!
-//! A *claim* sets a value aside for one request until the Service is stored. If `hints.disposable` is set, another write has superseded the
-//! request, so the chosen values will never be stored.
+//! A *claim* sets a value aside for one request until the Service is stored.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
 use service_allocators::plan::Source;
 use service_allocators::pools::{
-    self, Allocated, Chooser, Kind, Membership, Share, Shortage, Value, is_system_service, values_of,
+    self, Allocated, Chooser, Kind, Membership, Share, Shortage, Value, values_of,
 };
 use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{Plan, PlanError, PlanOptions};
-use service_api::service::{self, cluster_ips, ports, spec_of};
+use service_api::service::{cluster_ips, ports, spec_of};
 
 use super::least_recently_used::LeastRecentlyUsed;
 use super::{ChosenValue, Decision, Input, Reason, WaitReason};
@@ -45,35 +44,25 @@ enum Addresses {
 impl Input<'_> {
     /// Makes one random choice of the values that the Service needs.
     pub(super) fn choose(&self, share: Share, rng: &mut impl Rng) -> Decision {
-        let service = self.prepared();
+        let service = self.change.prepared();
         let mut chooser = Chooser::new(self.cache.pool_state(), &service, self.namespace, self.now, rng)
             .replacing(self.change.old.as_ref())
             .within(share)
+            .exempt_if(self.change.is_system)
             .with_hints(self.hints);
         let membership = chooser.membership();
-        let may_reject = !is_system_service(&self.change.key) && !self.hints.disposable;
         match self.fill_in(
             service,
             membership,
             &mut LeastRecentlyUsed { source: &mut chooser, cache: self.cache },
         ) {
             Ok(choice) => self.admit(&choice, chooser.shortage()),
-            Err(PlanError::Internal { message, .. }) if may_reject => {
+            Err(PlanError::Internal { message, .. }) if !self.change.is_system => {
                 no_free_value(message, chooser.shortage())
             }
             // The API server reports an invalid Service with its own message.
             Err(_) => Decision::default(),
         }
-    }
-
-    /// The Service after the steps that the API server takes before it allocates.
-    pub(super) fn prepared(&self) -> Service {
-        let mut prepared = self.change.new.clone();
-        match &self.change.old {
-            Some(old) => service::prepare_update_keeping_node_ports(&mut prepared, old),
-            None => service::prepare_create(&mut prepared),
-        }
-        prepared
     }
 
     /// Fills in the cluster IPs, the node ports, or both. A kind of value is filled in only if the API server's own choice could break a
@@ -159,12 +148,6 @@ impl Input<'_> {
                 && (chosen.contains(value) || self.restricts(choice.membership, value.kind()))
         };
         let is_withheld = choice.addresses == Addresses::Withheld;
-        let (reasons, descriptions) = if self.hints.disposable {
-            let duplicate = |value: &Value| Reason { value: Some(*value), pool: None, rule: "Duplicate" };
-            (chosen.iter().map(duplicate).collect(), Vec::new())
-        } else {
-            (Vec::new(), self.describe(&choice.service, &chosen))
-        };
         Decision {
             verdict: if patch.is_empty() { Verdict::Admit } else { Verdict::Patch(patch) },
             warnings: self.warnings_for(choice, shortage),
@@ -175,8 +158,8 @@ impl Input<'_> {
                 .or(is_withheld.then_some(WaitReason::CacheMayLag)),
             exhausted: exhausted_pools(shortage),
             is_unconfirmed: false,
-            reasons,
-            descriptions,
+            reasons: Vec::new(),
+            descriptions: self.describe(&choice.service, &chosen),
         }
     }
 
@@ -233,7 +216,7 @@ impl Input<'_> {
         warnings
     }
 
-    /// Describes the values that the response sets, for the log.
+    /// Describes the values that the response sets and those that the request adds, for the log.
     fn describe(&self, service: &Service, chosen: &[Value]) -> Vec<ChosenValue> {
         let policy = self.cache.policy(self.now);
         let stored = self.change.old.as_ref().map(values_of).unwrap_or_default();
@@ -249,7 +232,14 @@ impl Input<'_> {
             };
             ChosenValue { description, pool }
         };
-        policy.describe(service, self.namespace, chosen, &[]).into_iter().map(with_pool).collect()
+        // The API server will reject a value outside its ranges.
+        let mut requested = self.requested();
+        requested.retain(|value| match value {
+            Value::Address(address) => self.cache.allocations().addresses.is_usable(*address),
+            Value::Port(_) => !self.is_outside_port_range(*value),
+        });
+        let values = [chosen, &requested].concat();
+        policy.describe(service, self.namespace, &values, &requested).into_iter().map(with_pool).collect()
     }
 
     /// Whether the API server's own choice of a value of this kind could break a rule.

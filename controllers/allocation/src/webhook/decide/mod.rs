@@ -4,7 +4,7 @@
 //!
 //! | Step | Module | Stages |
 //! | --- | --- | --- |
-//! | Check the values that the Service requests against the rules | `check` | Both |
+//! | Check the values that the Service requests against the rules, and its required pool | `check` | Both |
 //! | Choose the values that it leaves unset, avoiding recently used ones | `choose`, `least_recently_used` | Mutating |
 //! | Note whether waiting a moment could give a better result | `wait_reason` | Mutating |
 //! | Predict whether the API server will reject the request | `outcome` | Mutating |
@@ -21,7 +21,7 @@ mod wait_reason;
 use std::collections::BTreeMap;
 
 use rand::Rng;
-use service_allocators::pools::{Allocated, Hints, Kind, Seconds, Share, Value, Violation};
+use service_allocators::pools::{Allocated, Hints, Seconds, Share, Value, Violation};
 use service_allocators::{Family, RangeUsage};
 
 pub(super) use self::wait_reason::WaitReason;
@@ -50,7 +50,7 @@ impl From<&Violation> for Reason {
     }
 }
 
-/// A value that the response sets, as the log describes it.
+/// A value that the request or the response sets, as the log describes it.
 #[derive(Debug)]
 pub(super) struct ChosenValue {
     pub(super) description: Allocated,
@@ -97,6 +97,8 @@ pub(super) struct Input<'a> {
     pub(super) change: &'a Change,
     /// The labels of the Service's namespace.
     pub(super) namespace: &'a BTreeMap<String, String>,
+    /// The namespace's annotation `require-pool`.
+    pub(super) required_pool: Option<&'a str>,
     pub(super) hints: &'a Hints,
     pub(super) now: Seconds,
 }
@@ -110,11 +112,12 @@ impl Input<'_> {
                 let keeps_spec = old.as_ref().is_some_and(|old| old.spec == new.spec);
                 keeps_spec
                     || self.change.has_failed_precondition()
-                    || (!self.cache.has_rules() && self.out_of_range().is_none())
+                    || (!self.cache.has_rules() && !self.change.allocates)
             }
             // The mutating stage has already warned if a value comes from outside the Service's pool.
             Stage::Validate => {
-                !self.check(&self.requested()).rejects() && self.violations_by_labels().is_empty()
+                let decision = self.validate();
+                !decision.rejects() && decision.reasons.is_empty()
             }
         }
     }
@@ -143,6 +146,10 @@ impl Input<'_> {
     }
 
     fn mutate(&self, share: Share, rng: &mut impl Rng) -> Decision {
+        let required = self.check_required_pool();
+        if required.rejects() {
+            return required;
+        }
         let checked = self.check(&self.requested());
         if checked.rejects() {
             return checked;
@@ -152,28 +159,21 @@ impl Input<'_> {
             // This replica's share may be full although the pool is not.
             decision = self.choose(Share::WHOLE, rng);
         }
-        if self.hints.disposable {
-            // Another write has superseded the request, so the API server will not store these values.
-            return Decision { wait_reason: None, warnings: Vec::new(), ..decision };
-        }
         decision.wait_reason = decision.wait_reason.max(self.wait_reason_for_request());
-        decision.warnings.extend(self.out_of_range());
+        decision.warnings.extend(required.warnings.into_iter().chain(self.out_of_range()));
         decision
     }
 
     fn validate(&self) -> Decision {
-        let mut requested = self.requested();
-        if self.leaves_addresses_to_server() {
-            // In a dry run, the API server fills in placeholder addresses. The mutating stage has already checked any requested address.
-            requested.retain(|value| value.kind() == Kind::Port);
+        // In a dry run, the API server has filled in placeholders, which may break any rule. The mutating stage has checked the rest.
+        let mut decision = Decision::default();
+        if !self.change.dry_run {
+            let required = self.check_required_pool();
+            if required.rejects() {
+                return required;
+            }
+            decision = self.check(&self.requested());
         }
-        if self.change.dry_run {
-            // kube-apiserver's placeholders for node ports are outside its range.
-            requested.retain(
-                |value| !matches!(value, Value::Port(port) if !self.cache.configured_ports().contains(*port)),
-            );
-        }
-        let mut decision = self.check(&requested);
         if let Verdict::Reject(message) = &mut decision.verdict {
             message.push_str(RETRY_ADVICE);
         } else {

@@ -16,17 +16,14 @@ const FILLED_IN: [&str; 4] =
 
 impl Input<'_> {
     pub(in crate::webhook) fn is_expected_to_fail(&self) -> bool {
-        // `disposable` is set if another write has already superseded the request.
-        self.hints.disposable
-            || self
-                .requested()
-                .into_iter()
-                .any(|value| self.cache.is_stored(value) || self.is_outside_port_range(value))
+        self.requested()
+            .into_iter()
+            .any(|value| self.cache.is_stored(value) || self.is_outside_port_range(value))
             || self.is_invalid()
     }
 
     fn is_invalid(&self) -> bool {
-        let service = self.prepared();
+        let service = self.change.prepared();
         let errors = match &self.change.old {
             Some(old) => validate_update(&service, old),
             None => validate_create(&service),

@@ -351,3 +351,57 @@ fn a_pod_receives_traffic_only_if_proxies_can_use_its_slice(
     assert_eq!(pod.services[0].verdict.message, message);
     assert_eq!(pod.findings.iter().any(|found| found.reason == "SliceLabeledHeadless"), has_finding);
 }
+
+#[rstest]
+#[case::node_port(
+    "type: NodePort, ports: [{port: 80, nodePort: 30080}]",
+    "change the nodePort of Service default/web"
+)]
+#[case::not_allocating(
+    "type: LoadBalancer, allocateLoadBalancerNodePorts: false, ports: [{port: 80, nodePort: 30080}]",
+    "change or remove the nodePort of Service default/web"
+)]
+#[case::health_check(
+    "type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 30080, ports: [{port: 80}]",
+    "set the externalTrafficPolicy of Service default/web to Cluster"
+)]
+fn the_advice_for_a_node_port_names_a_change_that_frees_it(#[case] spec: &str, #[case] expected: &str) {
+    let service = format!(
+        "{{apiVersion: v1, kind: Service, metadata: {{name: web, namespace: default, uid: s}}, spec: {{{spec}}}}}"
+    );
+    let advice = explain::node_port(&input(Subject::All, &service, "").finish(0), 30080).frees;
+    assert_eq!(advice, format!("To free it, {expected}, or delete the Service."));
+}
+
+#[rstest]
+#[case::other_range("addresses: [10.112.16.0/24]", "", None)]
+#[case::one_address("addresses: [172.20.0.7/32]", "", None)]
+#[case::everything(
+    "addresses: [0.0.0.0/0, '::/0'], nodePorts: [{firstPort: 1, lastPort: 65535}]",
+    CIDR,
+    None
+)]
+#[case::known_range("addresses: [10.112.16.0/24]", CIDR, Some("Problem"))]
+#[case::assumed_ports("nodePorts: [{firstPort: 20000, lastPort: 20099}]", "", Some("Warning"))]
+#[case::installed_ports("nodePorts: [{firstPort: 20000, lastPort: 20099}]", &webhook("webhook"), None)]
+#[case::other_installed_ports("nodePorts: [{firstPort: 31000, lastPort: 31099}]", &webhook("webhook"), Some("Problem"))]
+#[case::other_program("nodePorts: [{firstPort: 31000, lastPort: 31099}]", &webhook("serve"), None)]
+fn a_strict_pool_is_a_problem_only_outside_the_known_ranges(
+    #[case] values: &str,
+    #[case] other: &str,
+    #[case] expected: Option<&str>,
+) {
+    let pool = custom_resource("ServicePool", "gold", &format!("{{{values}, fallback: Forbidden}}"));
+    let service = edited(&[SERVICE], &["spec: { => spec: {type: NodePort, "]);
+    let found = findings_with_code(&[&service, DEPLOYMENT, &pool, other].join("\n"), &["Rejected"]);
+    assert_eq!(found.first().map(|found| found.severity.to_string()).as_deref(), expected, "{found:#?}");
+}
+
+/// A Deployment that is named like the webhook's, with the node ports 20000-22767.
+fn webhook(subcommand: &str) -> String {
+    format!(
+        "{{apiVersion: apps/v1, kind: Deployment, metadata: {{name: service-webhook, namespace: kube-system}}, spec: {{\
+        selector: {{matchLabels: {{a: b}}}}, template: {{metadata: {{labels: {{a: b}}}}, spec: {{containers: [{{name: c, image: i, \
+        args: [{subcommand}, --service-node-port-range=20000-22767]}}]}}}}}}}}"
+    )
+}

@@ -313,6 +313,7 @@ fn every_code_is_expected_by_a_test() {
         include_str!("nodes.rs"),
         include_str!("outages.rs"),
         include_str!("pools.rs"),
+        include_str!("required_pool.rs"),
         include_str!("../../probe/tests.rs"),
     ]
     .concat();

@@ -12,6 +12,7 @@ mod nodes;
 mod outages;
 mod pools;
 mod rearranged;
+mod required_pool;
 
 use rstest::rstest;
 use serde_json::Value;

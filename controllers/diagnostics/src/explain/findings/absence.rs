@@ -28,7 +28,7 @@ pub(crate) enum Absent<'a> {
     Service { namespace: &'a str, name: &'a str, closest: Option<&'a Key> },
     /// A NetworkPolicy rule, in the subject's namespace, that allows some traffic.
     PolicyRule,
-    /// A load balancer pool or an advertisement.
+    /// A pool, or a load balancer's advertisement.
     Pool,
     /// A node port range that includes a port outside the assumed range.
     PortRange,

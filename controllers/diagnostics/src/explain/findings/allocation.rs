@@ -71,6 +71,9 @@ fn check_policy(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let origins = &case.lookup.origins;
     let policy = Policy { pools: &origins.pools, ledger: &origins.ledger, now: case.lookup.now };
     let labels = case.snapshot.labels_for_pools(&case.key.0);
+    if service_allocators::pools::required_pool(case.object.metadata.annotations.as_ref()).is_some() {
+        findings.extend(case.snapshot.unenforced_requirement(case.key));
+    }
     for violation in policy.violations(case.object, labels.as_ref()) {
         // The allocation audit reports a violation in an Event. The reason of that Event is also the name of the finding code.
         let code = Code::from_name(violation.reason()).unwrap_or(Code::OutsidePool);

@@ -22,7 +22,7 @@ pub(crate) fn check(snapshot: &Snapshot) -> Vec<(ObjectId, Finding)> {
         port_ranges: snapshot.port_ranges.clone(),
         ..Objects::default()
     };
-    let node_ports = snapshot.related.node_ports.unwrap_or_default();
+    let node_ports = snapshot.known_port_range().unwrap_or_default();
     let report = ranges::report(&objects, &ReportOptions { node_ports, ..ReportOptions::default() });
     let mut findings = Vec::new();
     for range in report.service_cidrs.iter().filter(|range| !range.clashes.is_empty()) {

@@ -19,6 +19,12 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let code = if missing.first()?.is_cluster_ip() { Code::NoClusterIP } else { Code::NoNodePort };
     let waiting = format!("The Service is waiting for its {}.", listed(&missing));
 
+    if let Some(unmet) = case.snapshot.unmet_requirement(&case.lookup.origins.pools, case.key, case.object) {
+        return Some(
+            code.problem(format!("{waiting} Allocation waits: {unmet}.")).with_fix(Fix::MeetRequirement),
+        );
+    }
+
     let labels = case.snapshot.labels_for_pools(&case.key.0);
     let in_known_ranges =
         missing.iter().filter(|value| !value.is_cluster_ip() || case.snapshot.knows_all_cidrs());

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, condition, is_load_balancer};
-use service_allocators::pools::Value;
 use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
 
 use super::{Snapshot, Subject};
@@ -20,6 +19,7 @@ use crate::explain::nodes::Node;
 use crate::explain::profile::Profile;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::Unknown;
+use crate::input::installed::assumed_range;
 use crate::text::Text;
 
 /// The ServiceCIDR and the NodePortRange with this name stand for the API server's own ranges.
@@ -134,28 +134,23 @@ impl Snapshot {
 
     /// The API server's node port range. Returns `None` if the NodePortRange `kubernetes` exists, because that object defines the range.
     ///
-    /// The API does not publish the range. Unless the user specifies the range, it is assumed to be the default range, widened to include
-    /// the ports in use.
+    /// The API does not publish the range. Unless it is [known](Self::known_port_range), it is a guess.
     pub(crate) fn server_port_range(&self) -> Option<NodePortRange> {
         if self.port_ranges.iter().any(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE)) {
             return None;
         }
-        self.related.node_ports.or_else(|| {
-            let default = NodePortRange::default();
-            let (mut first, mut last) = (default.first(), default.last());
-            for value in self.accepted_services().flat_map(|(_, service)| claims::values(service)) {
-                if let Value::Port(port) = value {
-                    first = first.min(port);
-                    last = last.max(port);
-                }
-            }
-            NodePortRange::new(first, last)
-        })
+        let in_use = self.accepted_services().flat_map(|(_, service)| claims::values(service));
+        Some(self.known_port_range().unwrap_or_else(|| assumed_range(in_use, &self.pools)))
+    }
+
+    /// The node port range that the user specified, or else that of the installed webhook or ledger.
+    pub(crate) fn known_port_range(&self) -> Option<NodePortRange> {
+        self.related.node_ports.or(self.related.installed_range.range())
     }
 
     /// Whether [`Self::server_port_range`] is a guess.
     pub(crate) fn assumes_port_range(&self) -> bool {
-        self.related.node_ports.is_none()
+        self.known_port_range().is_none()
             && !self.port_ranges.iter().any(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE))
     }
 

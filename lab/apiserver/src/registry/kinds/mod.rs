@@ -33,6 +33,7 @@ pub(crate) mod replicaset;
 mod resourcequota;
 pub(crate) mod secret;
 pub(crate) mod service;
+pub(crate) mod service_admission;
 #[cfg(test)]
 mod service_histories;
 mod service_log;

@@ -19,7 +19,10 @@ use service_api::errors::FieldErrors;
 use service_api::{crds, service, status};
 
 use super::fields::text;
-use super::{deferred, ipaddress, nodeport, resourcequota, service_log, service_size, service_update, typed};
+use super::{
+    deferred, ipaddress, nodeport, resourcequota, service_admission, service_log, service_size,
+    service_update, typed,
+};
 use crate::registry::Tx;
 use crate::registry::attempts::ExplicitValues;
 use crate::registry::error::ApiError;
@@ -61,11 +64,13 @@ impl Strategy for Service {
         let allocate = |new: &mut ServiceObject| -> Result<(), ApiError> {
             let requested = values_of(new);
             if sub == Subresource::None {
-                allocate(new, exists, tx, ctx).inspect_err(|error| {
-                    if !exists && !ctx.dry_run {
-                        service_log::log_rejection(new, &requested, error);
-                    }
-                })?;
+                let allocated = allocate(new, exists, tx, ctx);
+                if exists {
+                    return allocated;
+                }
+                let admitted =
+                    allocated.and_then(|()| service_admission::check_required_pool(new, None, tx, ctx));
+                warnings.extend(admitted.map_err(|error| rejected(error, new, &requested, tx, ctx))?);
             }
             if !exists {
                 allocations = allocations_to_log(new, None, &requested, tx, ctx);
@@ -126,11 +131,10 @@ impl Strategy for Service {
             old,
             |new, old| -> Result<(), ApiError> {
                 let requested = values_of(new);
-                released = reallocate(new, old, tx, ctx).inspect_err(|error| {
-                    if !ctx.dry_run {
-                        service_log::log_rejection(new, &requested, error);
-                    }
-                })?;
+                released = reallocate(new, old, tx, ctx)
+                    .map_err(|error| rejected(error, new, &requested, tx, ctx))?;
+                let admitted = service_admission::check_required_pool(new, Some(old), tx, ctx);
+                warnings.extend(admitted.map_err(|error| rejected(error, new, &requested, tx, ctx))?);
                 allocations = allocations_to_log(new, Some(old), &requested, tx, ctx);
                 warnings.extend(pool_warnings(new, Some(old), &requested, tx, ctx));
                 Ok(())
@@ -182,6 +186,21 @@ impl Strategy for Service {
     fn returns_deleted(&self) -> bool {
         true
     }
+}
+
+/// Logs that a Service cannot get its values, and adds to the error who has the `requested` ones.
+fn rejected(
+    mut error: ApiError,
+    new: &ServiceObject,
+    requested: &[pools::Value],
+    tx: &Tx<'_>,
+    ctx: &Context<'_>,
+) -> ApiError {
+    if !ctx.dry_run {
+        service_log::log_rejection(new, requested, &error);
+    }
+    service_admission::name_holders(&mut error, new, requested, tx, ctx);
+    error
 }
 
 /// Allocates the cluster IPs and node ports of a new Service. `exists` is whether its name is already in use.

@@ -14,7 +14,7 @@ use service_api::crds;
 
 use super::fields::text;
 use super::service::{namespace_labels, read, stage_addresses, stage_ports};
-use super::{ipaddress, nodeport, service_log};
+use super::{ipaddress, nodeport, service_admission, service_log};
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::{is_controller_managed, now};
 use crate::registry::strategy::Context;
@@ -60,6 +60,10 @@ pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'
     let Ok(old) = read(&body) else { return Ok(()) };
     let (mut new, labels) = (old.clone(), namespace_labels(&old, tx, ctx));
     let (tracker, mut rng) = (&tx.index().services.live, rand::rng());
+    let namespace = ctx.registry.id("", "namespaces").and_then(|id| tx.get(id, "", &stored.namespace));
+    if service_admission::waits_for_pool(&tracker.pools, &old, namespace.map(AsRef::as_ref)) {
+        return Ok(());
+    }
     let mut chooser = Chooser::new(&tracker.pools, &old, &labels, now(), &mut rng);
     let planned = tracker.ledger.plan_missing(&mut new, &PriorAllocations::default(), &mut chooser);
     if let Err(PlanError::Internal { message: error, .. }) = planned {

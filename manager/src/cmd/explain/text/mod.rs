@@ -157,7 +157,7 @@ impl Page {
             let row = |entry: &AddressSummary| {
                 vec![plain(entry.role), plain(&entry.address), plain(short_origin(&entry.origin))]
             };
-            let rows: Vec<Row> = with_header("TYPE ADDRESS ORIGIN", explanation.addresses.iter().map(row));
+            let rows: Vec<Row> = with_header("TYPE ADDRESS LOCATION", explanation.addresses.iter().map(row));
             self.table(&rows);
         }
         if !explanation.ports.is_empty() {
@@ -170,7 +170,8 @@ impl Page {
                 let port = format!("{}/{}{}", entry.port, entry.protocol, target.unwrap_or_default());
                 vec![plain(name), plain(port), plain(node), plain(origin)]
             };
-            let rows: Vec<Row> = with_header("NAME PORT NODE-PORT ORIGIN", explanation.ports.iter().map(row));
+            let rows: Vec<Row> =
+                with_header("NAME PORT NODE-PORT LOCATION", explanation.ports.iter().map(row));
             self.table(&rows);
         }
     }
@@ -503,11 +504,11 @@ Service demo/web: ClusterIP, IPv4, selector app=web,tier=x
   Note SlicesUnknown: The input has no EndpointSlices; showing the expected state.
 
 ADDRESSES
-  TYPE       ADDRESS    ORIGIN
+  TYPE       ADDRESS    LOCATION
   ClusterIP  10.96.0.9  range unknown
 
 PORTS
-  NAME  PORT    NODE-PORT  ORIGIN
+  NAME  PORT    NODE-PORT  LOCATION
   -     80/TCP
 
 NEAR MISSES

@@ -188,8 +188,13 @@ pub(in super::super) fn range(
     page.title(&format!("{} {}", kind.name(), explanation.name), "");
     page.findings(&explanation.findings);
     // An entry without free addresses or ports is skipped, because it was already printed as a finding.
-    for usage in explanation.usage.iter().filter(|usage| usage.free > 0) {
-        page.line(Style::Green, &usage.message);
+    for usage in &explanation.usage {
+        if usage.free > 0 {
+            page.line(if usage.is_filling() { Style::Yellow } else { Style::Green }, &usage.message);
+        }
+        if let Some(users) = usage.describe_users() {
+            page.line(Style::Plain, &users);
+        }
     }
     if explanation.usage.is_empty() {
         page.line(

@@ -270,8 +270,7 @@ async fn ensure_duplicate_rejected(run: &Context<'_>, name: &str, value: Value) 
     }
 }
 
-/// Deletes a Service, and checks that each of its former values can be requested again. The new Service has the same name, because during
-/// a pool's cool-down only the previous holder may request a released value.
+/// Deletes a Service, and checks that each of its former values can be requested again.
 async fn ensure_released(run: &Context<'_>, name: &str, former_values: &[Value]) -> Outcome<()> {
     for value in former_values {
         run.services.delete(name).await?;

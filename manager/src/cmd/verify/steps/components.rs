@@ -84,7 +84,7 @@ pub(super) async fn call_webhook(run: &Context<'_>) -> Outcome<()> {
 /// Adds a node port to a Service, and marks the port as if the webhook had chosen it earlier.
 ///
 /// The webhook always removes a port that has this mark. So if the port is missing after a dry run, the webhook was called. An ordinary
-/// request cannot show this, because the webhook fails open and changes a Service only if a rule applies.
+/// request cannot show this, because the webhook may fail open, and changes a Service only if a rule applies.
 fn with_marked_port(mut service: Json) -> Json {
     service["spec"]["ports"] = json!([{"port": 80, "nodePort": MARKED_PORT}]);
     service["status"] = status_with("service-control-plane.io/Chosen", &MARKED_PORT.to_string());

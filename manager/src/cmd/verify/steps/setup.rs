@@ -4,13 +4,14 @@
 
 use service_allocators::pools::Kind;
 use service_allocators::port::DEFAULT_RANGE;
+use service_controllers_diagnostics::input::installed;
 
 use super::allocation::allocation_failure;
 use super::components::call_webhook;
 use crate::cmd::verify::api::name_of;
 use crate::cmd::verify::bands::port_range;
 use crate::cmd::verify::context::Context;
-use crate::cmd::verify::installed::{self, LEDGER, WEBHOOK};
+use crate::cmd::verify::installed::{LEDGER, WEBHOOK};
 use crate::cmd::verify::outcome::{Outcome, Stop, comma_separated, ensure};
 use crate::cmd::verify::services::spec_needing;
 use crate::cmd::verify::survey::{Survey, prefixes};

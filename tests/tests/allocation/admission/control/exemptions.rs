@@ -25,13 +25,15 @@ pub(super) enum Exemption {
     LeakedInOutage,
     /// A replica died before it responded, so the other replicas treated the values that it had chosen as leaked.
     InterruptedChoice,
+    /// A member was created while its namesake still existed. The bare server stored it, because the namesake was deleted in time.
+    Duplicate,
 }
 
 /// How many requests may need each exemption in 100 seeds.
 ///
-/// The counts vary with the timing, so the first five ceilings are about twice the measured counts. The last three ceilings are low,
-/// because their exemptions cover rare failures of the webhook.
-const CEILINGS: [(Exemption, usize); 8] = [
+/// The counts vary with the timing, so the first five ceilings are about twice the measured counts. The next three ceilings are low,
+/// because their exemptions cover rare failures of the webhook. A fixed script needs the last one twice on each server.
+const CEILINGS: [(Exemption, usize); 9] = [
     (Exemption::RejectedByFullPool, 30),
     (Exemption::FallbackFromFullPool, 100),
     (Exemption::LeakedReservation, 45),
@@ -40,6 +42,7 @@ const CEILINGS: [(Exemption, usize); 8] = [
     (Exemption::SlowRelease, 2),
     (Exemption::LeakedInOutage, 2),
     (Exemption::InterruptedChoice, 2),
+    (Exemption::Duplicate, 4),
 ];
 
 /// Prints how often each exemption was used, and returns a fault for each exemption that exceeds its ceiling.

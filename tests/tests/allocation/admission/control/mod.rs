@@ -11,7 +11,8 @@
 //!
 //! `CONTROL_SEEDS` selects the random seeds, as a count or a range. A seed fixes the requests and their conflicts, but not the timing
 //! between Services. Before the seeds, one fixed script leaks values, and all replicas of the webhook are restarted. That script runs
-//! alone, because any other request could make a replica publish the leak.
+//! alone, because any other request could make a replica publish the leak. After the seeds, another fixed script creates Services
+//! while their namesakes are being deleted.
 //!
 //! The test fails in these cases:
 //!
@@ -67,6 +68,8 @@ async fn prepare<'a, 'b>(
 
 async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'a> {
     let mut cluster = Cluster::start(variable, 2).await;
+    // This way the requests during an outage allocate too, and the remaining replica has to cope with their values.
+    cluster.fail_open().await;
     let clients = prepare(&cluster.server, scripts, &[]).await;
     for Script { namespace, pool, .. } in scripts {
         create_object(&cluster.server.client, "ServicePool", namespace, pool.spec(namespace)).await;
@@ -169,6 +172,7 @@ async fn our_components_differ_from_a_bare_server_only_by_counted_exemptions(#[c
     for seeds in seeds.chunks(SEEDS_PER_SERVER.into()) {
         let mut scripts = vec![Script::leak_before_restart()];
         scripts.extend(seeds.iter().copied().map(Script::generate));
+        scripts.push(Script::create_during_deletion());
         let scripts = scripts.as_slice();
         let ours = Box::pin(run_with_components(variable, scripts)).await;
         let bare = Box::pin(run_bare(variable, scripts, &ours.records)).await;

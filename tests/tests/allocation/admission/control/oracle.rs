@@ -207,7 +207,10 @@ impl<'a> Run<'a> {
         // reject them.
         let reached_allocation =
             !record.observation.attempts.is_empty() || record.step.variation == Variation::DryRun;
-        if webhook_explained_failure && self.reservation_was_leaked(record) {
+        let is_duplicate = record.step.verb == Verb::Create && !record.before.is_empty();
+        if record.code == 409 && is_duplicate && record.sequence.is_member {
+            Some(Exemption::Duplicate)
+        } else if webhook_explained_failure && self.reservation_was_leaked(record) {
             Some(Exemption::LeakedReservation)
         } else if webhook_explained_failure && is_full {
             Some(Exemption::RejectedByFullPool)

@@ -337,6 +337,22 @@ impl Script {
         }
     }
 
+    /// Each Service is created a second time, and another client deletes the first Service while that request is in admission.
+    pub(super) fn create_during_deletion() -> Self {
+        let create = Step { verb: Verb::Create, service_type: Type::NodePort, ports: 1, ..Step::DELETE };
+        let steps = vec![create, Step { variation: Variation::ConcurrentDelete, ..create }];
+        let sequences = [(Pool::RESERVATION_OWNER, true), ("member-1", true), ("outsider", false)]
+            .map(|(name, is_member)| Sequence { name: name.to_owned(), is_member, steps: steps.clone() });
+        let pool = Pool {
+            networks: ["10.96.98.0/26", "fd00:96::6200/122"].map(|network| network.parse().unwrap()),
+            ports: 30940..30980,
+            allows_fallback: true,
+            cool_down: Duration::ZERO,
+            reserved: vec![Value::Port(30940)],
+        };
+        Self { namespace: "namesakes".to_owned(), pool, sequences: sequences.into(), kill_after: None }
+    }
+
     /// A script for [`Clients::run_around`](super::client::Clients::run_around). Its first Service leaks a node port and an IPv6 address,
     /// and six more Services then need more values than the pool has left.
     pub(super) fn leak_before_restart() -> Self {

@@ -1,0 +1,90 @@
+//! The annotation that makes a Service wait for its pool. The webhook, the allocation controller, the lab and the diagnostics all apply it.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Service;
+use service_api::names::dns_subdomain;
+use service_api::service::{needs_health_check, policy, ports, spec_of};
+
+use super::{Pools, values_of};
+use crate::spec;
+
+/// On a Namespace or a Service, names a ServicePool that must exist and select the Service before the Service gets a value.
+pub const REQUIRE_POOL: &str = "service-control-plane.io/require-pool";
+
+/// A message quotes at most this many characters of an invalid annotation.
+const MAX_QUOTED: usize = 64;
+const ORDER_ADVICE: &str = "Flux and Helm stop at the first error, so they need the pool in an earlier step";
+
+/// Why [`REQUIRE_POOL`] keeps a Service from getting values. `on` is the kind of the object that has the annotation.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the fields")]
+pub enum UnmetRequirement {
+    /// The annotation is empty, or cannot be the name of a pool.
+    #[error(
+        "the {on}'s annotation {REQUIRE_POOL} must be the name of a ServicePool, but is {text:?}; correct or remove it"
+    )]
+    Invalid { on: &'static str, text: String },
+    /// No pool has that name.
+    #[error(
+        "the {on}'s annotation {REQUIRE_POOL} requires ServicePool {pool}, which does not exist; create the pool and apply the Service \
+         again ({ORDER_ADVICE})"
+    )]
+    Missing { on: &'static str, pool: String },
+    /// The pool does not select the Service.
+    #[error(
+        "the {on}'s annotation {REQUIRE_POOL} requires ServicePool {pool}, which does not select this Service; correct the labels or the \
+         pool's selectors, and apply the Service again ({ORDER_ADVICE})"
+    )]
+    NotSelected { on: &'static str, pool: String },
+}
+
+/// The value of [`REQUIRE_POOL`] in an object's annotations.
+pub fn required_pool(annotations: Option<&BTreeMap<String, String>>) -> Option<&str> {
+    annotations?.get(REQUIRE_POOL).map(String::as_str)
+}
+
+/// Whether a request certainly allocates a cluster IP or a node port. For an update, `new` must already have the values that it keeps.
+///
+/// A change to `PreferDualStack` counts only once its second address is filled in, because the cluster may have one IP family.
+pub fn allocates(new: &Service, old: Option<&Service>) -> bool {
+    let spec = spec_of(new);
+    let is_unset = |port: Option<i32>| port.unwrap_or(0) == 0;
+    let addresses = if policy(spec) == "RequireDualStack" { 2 } else { 1 };
+    let held = old.map(values_of).unwrap_or_default();
+    (spec::holds_addresses(spec) && spec::held_addresses(spec).len() < addresses)
+        || (spec::allocates_node_ports(spec) && ports(spec).iter().any(|port| is_unset(port.node_port)))
+        || (needs_health_check(spec) && is_unset(spec.health_check_node_port))
+        || values_of(new).iter().any(|value| !held.contains(value))
+}
+
+impl Pools {
+    /// Checks the annotation [`REQUIRE_POOL`] of a Service, and that of its namespace, which is `by_namespace`. If the namespace's labels
+    /// are unknown, the pool only has to exist.
+    ///
+    /// # Errors
+    /// If either annotation is invalid, or its pool is missing or does not select the Service.
+    pub fn check_required(
+        &self,
+        service: &Service,
+        namespace_labels: Option<&BTreeMap<String, String>>,
+        by_namespace: Option<&str>,
+    ) -> Result<(), UnmetRequirement> {
+        let no_labels = BTreeMap::new();
+        let labels = service.metadata.labels.as_ref().unwrap_or(&no_labels);
+        let by_service = required_pool(service.metadata.annotations.as_ref());
+        for (on, name) in [("Namespace", by_namespace), ("Service", by_service)] {
+            let Some(name) = name else { continue };
+            if !dns_subdomain(name).is_empty() {
+                return Err(UnmetRequirement::Invalid { on, text: name.chars().take(MAX_QUOTED).collect() });
+            }
+            let id =
+                self.id_of(name).ok_or_else(|| UnmetRequirement::Missing { on, pool: name.to_owned() })?;
+            if namespace_labels.is_some_and(|namespace| !self.definition(id).selects(labels, namespace)) {
+                return Err(UnmetRequirement::NotSelected { on, pool: name.to_owned() });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! Applies manifests that contain both Services and ServicePools to a cluster.
+//!
+//! Helm, kustomize, Argo CD and Flux create Services before custom resources. So a Service is admitted without the pools that arrive with
+//! it, unless the annotation `require-pool` makes it wait for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Service;
+use service_allocators::pools::{Pools, Value};
+
+use super::apply::{Applied, admit_services};
+use crate::explain::code::Code;
+use crate::explain::related::{Key, ObjectId};
+use crate::explain::{Kind, Snapshot};
+
+/// Admits the Services and stores the pools, which are in JSON. Reports the Services that miss their pool or must be applied twice.
+pub(super) fn apply(
+    snapshot: &mut Snapshot,
+    services: Vec<(Key, Service)>,
+    pools: &[(Kind, Vec<u8>)],
+    now: i64,
+    applied: &mut Applied,
+) {
+    let before = Pools::new(&snapshot.pools);
+    let (waiting, early): (Vec<_>, Vec<_>) = services
+        .into_iter()
+        .partition(|(key, service)| snapshot.unmet_requirement(&before, key, service).is_some());
+    admit_services(snapshot, early, now, applied);
+    for (kind, json) in pools {
+        if let Err(error) = snapshot.add(*kind, json) {
+            applied.notes.push(format!("{}: {error}", kind.name()));
+        }
+    }
+
+    let after = Pools::new(&snapshot.pools);
+    let mut missed = BTreeMap::new();
+    for (key, value) in
+        applied.allocated.iter().filter(|(_, value)| snapshot.related.example_values.contains(value))
+    {
+        let [old, new] = [&before, &after].map(|pools| pool_for(snapshot, pools, key, *value));
+        missed.extend(new.filter(|_| old != new).map(|pool| (key, pool)));
+    }
+    for (key, pool) in missed {
+        let message = format!(
+            "ServicePool {pool} arrives with the Service, so the Service would probably be created first and miss it."
+        );
+        snapshot.related.report(ObjectId::service(key), Code::PoolArrivesLate.warning(message));
+    }
+
+    let allocated_early = applied.allocated.len();
+    admit_services(snapshot, waiting, now, applied);
+    for key in applied.allocated[allocated_early..].iter().map(|(key, _)| key).collect::<BTreeSet<_>>() {
+        let message = "The required ServicePool arrives with the Service, so the first apply may be rejected. Flux and Helm stop there.";
+        snapshot.related.report(ObjectId::service(key), Code::PoolArrivesLate.note(message));
+    }
+}
+
+/// The name of the pool from which the Service gets values of the same kind as `value`.
+fn pool_for<'a>(snapshot: &Snapshot, pools: &'a Pools, key: &Key, value: Value) -> Option<&'a str> {
+    let labels = snapshot.services.get(key)?.metadata.labels.clone().unwrap_or_default();
+    let own = pools.membership(&labels, &snapshot.labels_for_pools(&key.0)?).pool(value.kind())?;
+    pools.names().find(|(id, _)| *id == own).map(|(_, name)| name)
+}
