@@ -58,10 +58,11 @@ ledger:
 
 # Allocates cluster IPs and node ports from ServicePools.
 webhook:
-  enabled: true
+  # Required. Set it to true if you use ServicePools, NodePortRanges or NodePorts of your own.
+  # enabled:
   replicas: 2
-  # Reject Services outside kube-system and the webhook's own namespace while it is down, as manifests/webhook-strict does.
-  strict: false
+  # While the webhook is down, reject requests that allocate, except in kube-system and its own namespace. With false, they miss their pools.
+  strict: true
   # The API server must be able to reach this port of the pods.
   # port: 9443
   # resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}

@@ -8,7 +8,7 @@ files to render in place of the folder's resources, extraFiles, and edit: the na
 {{- $paths := list -}}
 {{- $installsCrds := ne (toString .root.Values.installCRDs) "false" -}}
 {{- range concat (.files | default $kustomization.resources) (.extraFiles | default list) -}}
-  {{- if or $installsCrds (ne . "rbac-crds.yaml") }}{{ $paths = append $paths (print $.folder .) }}{{ end -}}
+  {{- if and (ne . "own-namespace.yaml") (or $installsCrds (ne . "rbac-crds.yaml")) }}{{ $paths = append $paths (print $.folder .) }}{{ end -}}
 {{- end -}}
 {{- $objects := include "scm.read" (dict "root" .root "paths" $paths) | fromYamlArray -}}
 {{- range $objects -}}

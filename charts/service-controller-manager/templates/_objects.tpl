@@ -17,11 +17,13 @@ release's namespace, so an upgrade leaves the objects there if it finds them.
 
 {{/* The objects in some files of manifests/, moved to our namespace, as a YAML list. Takes a dict: root, paths. */}}
 {{- define "scm.read" -}}
-{{- $namespace := printf "namespace: %q" (include "scm.namespace" .root) -}}
+{{- $name := include "scm.namespace" .root -}}
+{{- $namespace := printf "namespace: %q" $name -}}
+{{- $own := eq $name "kube-system" | ternary "OWN_NAMESPACE" $name -}}
 {{- $objects := list -}}
 {{- range .paths -}}
   {{- $text := $.root.Files.Get (print "manifests/" .) | required (printf "manifests/%s is missing from the chart; check out the repository with symbolic links enabled" .) -}}
-  {{- range $text | replace "\r\n" "\n" | replace "namespace: kube-system" $namespace | splitList "\n---\n" -}}
+  {{- range $text | replace "\r\n" "\n" | replace "namespace: kube-system" $namespace | replace "OWN_NAMESPACE" $own | splitList "\n---\n" -}}
     {{- $objects = append $objects (fromYaml .) -}}
   {{- end -}}
 {{- end -}}

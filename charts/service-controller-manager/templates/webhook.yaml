@@ -1,16 +1,11 @@
 {{- define "scm.webhook.edit" -}}
-{{- if and .object.webhooks .values.strict -}}
-  {{- $namespace := include "scm.namespace" .root -}}
-  {{- $patch := .root.Files.Get "manifests/webhook-strict/strict.yaml" -}}
-  {{- if ne $namespace "kube-system" -}}
-    {{- /* The webhook's own Service must not need the webhook either. */ -}}
-    {{- $patch = replace "request.namespace != 'kube-system'" (printf "request.namespace != 'kube-system' && request.namespace != '%s'" $namespace) $patch -}}
-  {{- end -}}
-  {{- range fromYamlArray $patch }}{{ $_ := set (first $.object.webhooks) (base .path) .value }}{{ end -}}
-{{- end -}}
+{{- if and .object.webhooks (eq (toString .values.strict) "false") }}{{ $_ := set (first .object.webhooks) "failurePolicy" "Ignore" }}{{ end -}}
 {{- end -}}
 
-{{- if .Values.webhook.enabled }}
+{{- if not (kindIs "bool" .Values.webhook.enabled) }}
+{{- /* No default is safe: true makes every Service depend on the webhook, and false can silently stop enforcing the pools. */}}
+{{- fail "webhook.enabled is required. Set it to true if you use ServicePools, NodePortRanges or NodePorts of your own; that was the default before 0.11.0. Services then cannot get addresses or node ports while the webhook is down. Otherwise set it to false." }}
+{{- else if .Values.webhook.enabled }}
 {{- $args := list (include "scm.nodePortRangeFlag" .) }}
 {{- with .Values.webhook.port }}{{ $args = append $args (printf "--webhook-port=%d" (int .)) }}{{ end }}
 {{- include "scm.component" (dict "root" . "component" "webhook" "folder" "webhook/" "values" .Values.webhook "args" $args "edit" "scm.webhook.edit") }}

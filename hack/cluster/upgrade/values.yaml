@@ -11,6 +11,6 @@ loadBalancer:
 endpointHealth:
   enabled: true
   cidrs: [198.51.100.100/30]
-webhook: {strict: true}
+webhook: {enabled: true, strict: true}
 shadow: {enabled: true}
 monitoring: {enabled: true}

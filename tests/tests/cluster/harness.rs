@@ -168,7 +168,7 @@ impl Cluster {
     /// Creates the ServicePool `lifecycle` for the namespace `default`, and waits until the webhook applies it.
     pub(crate) fn create_pool_and_wait(&self) {
         self.sh(CREATE_POOL);
-        // The webhook fails open, so only an address from the pool proves that the API server has called it.
+        // Only an address from the pool proves that the webhook has seen the pool.
         self.until(
             "kubectl create service clusterip probe --tcp=80 --dry-run=server -o yaml",
             "clusterIP: 10.96.200.",

@@ -152,7 +152,7 @@ fn shadows_upstream(cluster: &Cluster) {
 fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
     let upgrade = format!("{UPGRADE} --namespace netplane --wait");
     cluster.sh(&format!(
-        "{upgrade} --create-namespace --set controllers.enabled=true,controllers.replicas=1,ledger.replicas=1,webhook.replicas=1"
+        "{upgrade} --create-namespace --set controllers.enabled=true,controllers.replicas=1,ledger.replicas=1,webhook.enabled=true,webhook.replicas=1"
     ));
     cluster.create_pool_and_wait();
     cluster.sh("kubectl expose deployment web --name=early --type=NodePort --port=8080");

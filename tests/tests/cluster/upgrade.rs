@@ -146,8 +146,9 @@ fn removes_the_flag_with_kubectl(cluster: &Cluster) {
 
 fn hands_over_to_a_new_kube_proxy(cluster: &Cluster) {
     cluster.sh("kubectl delete validatingadmissionpolicybinding team");
-    let (succeeded, output) = cluster
-        .try_sh(&format!("{UPGRADE} --namespace kube-system --reset-values --set controllers.enabled=true"));
+    let (succeeded, output) = cluster.try_sh(&format!(
+        "{UPGRADE} --namespace kube-system --reset-values --set controllers.enabled=true,webhook.enabled=true"
+    ));
     assert!(!succeeded && output.contains("start kube-proxy first"), "{output}");
 
     // This runs kubeadm's kube-proxy phase, which the guide requires before the next step.

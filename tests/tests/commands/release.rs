@@ -33,7 +33,7 @@ async fn the_unpacked_archive_verifies_and_runs_the_demo() {
         touch service-controller-manager-0.3.0-linux-x86_64.tar.gz
         ls share/man/man1/service-controller-manager-check.1 share/zsh/site-functions/_service-controller-manager
         for kustomization in $(find manifests -name kustomization.yaml); do kubectl kustomize "${kustomization%/*}"; done >rendered
-        helm template charts/service-controller-manager --set controllers.enabled=true >>rendered
+        helm template charts/service-controller-manager --set controllers.enabled=true,webhook.enabled=true >>rendered
         test "$(sed -nE 's/^[ -]*image: "?([^:]*):.*/\1/p' rendered | sort -u)" = "$SCM_IMAGE"
         PATH=$PWD/bin:$PATH kubectl svcplane check --help"#;
     let output = Command::new("bash")

@@ -15,9 +15,9 @@ const ENABLE_ALL: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,sh
 const LAST_RELEASE: &str = "tests/fixtures/chart-0.1.0";
 const WITHOUT_CONFIG_MAP: &str = "proxy.apiServer.host=api,proxy.clusterCIDRs={10.9.0.0/16}";
 
-/// Renders the chart with the controllers, unless a `--set` in `flags` disables them.
+/// Renders the chart with the controllers and the webhook, unless a `--set` in `flags` disables them.
 pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
-    template_exactly(&format!("--set controllers.enabled=true {flags}"))
+    template_exactly(&format!("--set controllers.enabled=true,webhook.enabled=true {flags}"))
 }
 
 fn template_exactly(flags: &str) -> Result<Vec<Value>, String> {
@@ -69,7 +69,7 @@ fn has_flags(container: &Value, flags: &str) -> bool {
 #[case(".", "--set controllers.enabled=true")]
 #[case("ledger", "--set ledger.enabled=true")]
 #[case("webhook", "--set webhook.enabled=true")]
-#[case("webhook-strict", "--set webhook.enabled=true,webhook.strict=true")]
+#[case("webhook-strict", "--set webhook.enabled=true")]
 #[case("shadow", "--set shadow.enabled=true")]
 #[case("load-balancer", "--set loadBalancer.enabled=true")]
 #[case::reused_values(
@@ -104,8 +104,17 @@ fn each_component_renders_the_same_objects_as_its_kustomize_folder(
 fn the_controllers_are_neither_installed_nor_removed_unasked(
     #[values("", "--is-upgrade", "--set controllers.staticPod=false")] flags: &str,
 ) {
-    let error = template_exactly(flags).unwrap_err();
+    let error = template_exactly(&format!("--set webhook.enabled=false {flags}")).unwrap_err();
     assert!(error.contains("controllers.enabled is required"), "{error}");
+}
+
+#[rstest]
+#[ignore = "needs helm"]
+fn the_webhook_is_neither_installed_nor_removed_unasked(
+    #[values("", "--is-upgrade", "--set webhook.strict=true")] flags: &str,
+) {
+    let error = template_exactly(&format!("--set controllers.enabled=false {flags}")).unwrap_err();
+    assert!(error.contains("webhook.enabled is required"), "{error}");
 }
 
 #[test]
@@ -297,9 +306,32 @@ fn every_object_is_labelled_and_no_pod_matches_another_workloads_selector() {
 fn mentioning_kube_system(objects: &[Value]) -> Vec<String> {
     let all = objects.iter().map(Value::to_string);
     all.filter(|object| {
-        object.replace("'kube-system'", "").replace(r#"["kube-system"]"#, "").contains("kube-system")
+        object.replace("'kube-system'", "").replace(r#"["kube-system""#, "").contains("kube-system")
     })
     .collect()
+}
+
+/// Asserts that every webhook treats the Services of `namespace` like those of kube-system.
+fn assert_exempt(objects: &[Value], namespace: &str) {
+    for webhook in objects.iter().filter_map(|object| object["webhooks"].as_array()).flatten() {
+        assert_eq!(
+            webhook["namespaceSelector"]["matchExpressions"][0]["values"],
+            json!(["kube-system", namespace])
+        );
+    }
+}
+
+#[rstest]
+#[case("", "Fail")]
+#[case("--set webhook.strict=null", "Fail")]
+#[case("--set webhook.strict=false", "Ignore")]
+#[ignore = "needs helm"]
+fn the_webhook_fails_closed_unless_it_is_told_not_to(#[case] flags: &str, #[case] policy: &str) {
+    let chart = normalized(template(flags).unwrap());
+    for kind in ["Mutating", "Validating"] {
+        let webhooks = &chart[&format!("{kind}WebhookConfiguration/service-control-plane")]["webhooks"];
+        assert_eq!([&webhooks[0]["failurePolicy"], &webhooks[1]["failurePolicy"]], [policy, "Ignore"]);
+    }
 }
 
 #[rstest]
@@ -309,10 +341,9 @@ fn the_chart_can_be_installed_in_another_namespace(
 ) {
     let objects = template(&format!("{ENABLE_ALL} {flag}")).unwrap();
     assert_eq!(mentioning_kube_system(&objects), [""; 0]);
+    assert_exempt(&objects, "42");
     let chart = normalized(objects);
     assert_eq!(chart["Deployment/service-ledger"]["metadata"]["namespace"], "42");
-    let webhook = &chart["MutatingWebhookConfiguration/service-control-plane"]["webhooks"][0];
-    assert!(webhook["matchConditions"].to_string().contains("request.namespace != '42'"), "{webhook}");
 }
 
 #[rstest]
@@ -338,7 +369,9 @@ fn a_kustomize_folder_can_be_installed_in_another_namespace(
         printf 'namespace: netplane\nresources: [manifests/{folder}]' >kustomization.yaml; kubectl kustomize",
         overlay.path().display()
     ));
-    assert_eq!(mentioning_kube_system(&objects(&yaml.unwrap())), [""; 0]);
+    let objects = objects(&yaml.unwrap());
+    assert_eq!(mentioning_kube_system(&objects), [""; 0]);
+    assert_exempt(&objects, "netplane");
 }
 
 const CONTROLLERS: &str = "Deployment/service-controller-manager";
@@ -479,7 +512,7 @@ fn a_parent_chart_can_switch_the_chart_on_and_off() {
 
     let render = |enabled| {
         sh(&format!(
-            "helm template test '{parent}' --set {name}.controllers.enabled=true,{name}.enabled={enabled}"
+            "helm template test '{parent}' --set {name}.controllers.enabled=true,{name}.webhook.enabled=true,{name}.enabled={enabled}"
         ))
         .unwrap()
     };
@@ -495,7 +528,7 @@ fn manifests_with_windows_line_endings_render_the_same_objects() {
     let rendered = sh(&format!(
         r"cp -RL {CHART}/. '{copy}'
         find '{copy}' -name '*.yaml' -exec sed -i 's/$/\r/' {{}} +
-        helm template test '{copy}' --set controllers.enabled=true {ENABLE_ALL}"
+        helm template test '{copy}' --set controllers.enabled=true,webhook.enabled=true {ENABLE_ALL}"
     ));
     assert_eq!(objects(&rendered.unwrap().replace('\r', "")), template(ENABLE_ALL).unwrap());
 }

@@ -16,7 +16,7 @@ use crate::{chart::CHART, files::sh};
 const HELPERS: &str = r#"
 upgrade() {
     helm upgrade --install test "$CHART" --skip-crds --create-namespace \
-        --set controllers.enabled=true,proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
+        --set controllers.enabled=true,webhook.enabled=true,proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
 }
 pod() { kubectl get daemonset service-node-proxy -o jsonpath='{.spec.template.spec}' --namespace "$1"; }
 kube_proxy() {
@@ -82,7 +82,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
     let upgrade = |values: &str| {
         format!(
             "helm upgrade --install test $CHART --skip-crds --no-hooks --namespace kube-system \
-             --set controllers.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16{values}"
+             --set controllers.enabled=true,webhook.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16{values}"
         )
     };
     let dry_run = |values: &str| format!("{} --dry-run=server", upgrade(values));
@@ -174,7 +174,7 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
     let shell = Shell::new(&server);
     shell.assert_prints(
         "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: node-1}' | kubectl create -f -
-        helm template test $CHART --namespace kube-system --set controllers.enabled=false,proxy.enabled=true,proxy.configMap=kube-proxy |
+        helm template test $CHART --namespace kube-system --set controllers.enabled=false,webhook.enabled=false,proxy.enabled=true,proxy.configMap=kube-proxy |
             kubectl apply -l app.kubernetes.io/component=proxy-check -f - \\
             -o go-template='{{range .items}}{{.kind}} {{index .metadata.annotations \"helm.sh/hook-weight\"}} \
             {{index .metadata.annotations \"helm.sh/hook\"}};{{end}}'",
@@ -183,7 +183,7 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
     );
     // The first Job still exists and its pod template is immutable, so a changed template must create a new Job.
     shell.assert_prints(
-        "helm template test $CHART --set controllers.enabled=false,proxy.enabled=true,proxy.configMap=kube-proxy,proxy.resources.limits.memory=99Mi |
+        "helm template test $CHART --set controllers.enabled=false,webhook.enabled=false,proxy.enabled=true,proxy.configMap=kube-proxy,proxy.resources.limits.memory=99Mi |
             kubectl apply -l app.kubernetes.io/component=proxy-check -f - | grep ^job",
         &["created"],
         &[],

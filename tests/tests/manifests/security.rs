@@ -13,7 +13,7 @@ use crate::{chart_lookups::Shell, files::read};
 
 const INSTALL: &str = "helm upgrade --install test $CHART --namespace kube-system --no-hooks --skip-crds \
     --set proxy.enabled=true,proxy.configMap=kube-proxy,proxy.initSysctls=false \
-    --set controllers.enabled=true,shadow.enabled=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
+    --set controllers.enabled=true,webhook.enabled=true,shadow.enabled=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
 const AS_WEBHOOK: &str = "--as=system:serviceaccount:kube-system:service-webhook";
 const CRDS: &str = "customresourcedefinitions";
 
@@ -120,7 +120,7 @@ async fn the_webhook_changes_only_its_ca_bundle(shell: &Shell) {
         for (operation, path, value) in [
             ("replace", "/webhooks/0/clientConfig/service/name", json!("other")),
             ("replace", "/webhooks/0/clientConfig", json!({"url": "https://127.0.0.1:1"})),
-            ("replace", "/webhooks/0/failurePolicy", json!("Fail")),
+            ("replace", "/webhooks/0/failurePolicy", json!("Ignore")),
             ("replace", "/webhooks/0/name", json!("other.example.com")),
             ("remove", "/webhooks/0/matchConditions", Value::Null),
             ("remove", "/webhooks", Value::Null),
