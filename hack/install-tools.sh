@@ -3,7 +3,7 @@
 #
 #   exports=$(hack/install-tools.sh [GROUP...]) && eval "$exports"
 #
-# Groups (default: all but kind, guest, arm and keepalived):
+# Groups (default: all but kind, guest, arm, coredns and keepalived):
 #   kubernetes      Kubernetes and Helm from conda-forge, with etcd        KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
 #   old-kubernetes  Kubernetes 1.30, 1.32 and 1.33 from conda-forge        KUBE_BIN_1_30, KUBE_BIN_1_32, KUBE_BIN_1_33
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
@@ -17,6 +17,7 @@
 #   promtool        promtool and Prometheus from Debian
 #   systemd         systemd-analyze from Debian
 #   dhcpcd          dhcpcd from Debian, without its service
+#   coredns         CoreDNS from conda-forge
 #   keepalived      keepalived from Debian, for the benchmarks
 #   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete, cargo-deny and actionlint from conda-forge;
 #                   Biome and TypeScript from npm
@@ -37,6 +38,7 @@ etcd_suite=trixie
 old_etcd=3.4.16
 helm=4.2.0
 kind=0.31.0
+coredns=1.8.4
 ruff=0.14.0
 mypy=1.18.2
 machete=0.9.1
@@ -327,6 +329,7 @@ install_group() {
             ;;
         browser) apt_install chromium:chromium chromedriver:chromium-driver ;;
         systemd) apt_install systemd-analyze:systemd ;;
+        coredns) conda_install coredns "$coredns" ;;
         keepalived) apt_install keepalived:keepalived ;;
         promtool)
             if ! command -v promtool >/dev/null || ! command -v prometheus >/dev/null; then

@@ -14,8 +14,9 @@
 #   kustomize-upgrade  an upgrade from the last release, and its rollback, lose no request or object
 #   helm-upgrade       the same with the chart and all of its components
 #   cut-off            Services with kept endpoints lose no request while their kubelets are cut off, and a dead Node is withdrawn
+#   move-range         the guide moves the cluster IPs and node ports of a cluster under traffic, which then survives a cold boot
 #
-# SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries for the last three.
+# SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries for the last four.
 # shellcheck disable=SC2317 # `step` calls the function.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -24,7 +25,7 @@ source hack/steps.sh
 
 release=56c45e35
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-checks=(advisories minimum-rust macos arm libraries flags package tests kind kustomize-upgrade helm-upgrade cut-off)
+checks=(advisories minimum-rust macos arm libraries flags package tests kind kustomize-upgrade helm-upgrade cut-off move-range)
 
 (($#)) || set -- "${checks[@]}"
 for name; do
@@ -72,6 +73,7 @@ check() {
     kustomize-upgrade) hack/test-upgrade.sh "$release" ;;
     helm-upgrade) hack/test-upgrade.sh --helm "$release" ;;
     cut-off) hack/test-cut-off.sh ;;
+    move-range) hack/test-move-range.sh ;;
     esac
 }
 
