@@ -222,7 +222,7 @@ async fn the_slower_of_two_racing_applies_becomes_an_update(cluster: &Cluster, o
     assert_eq!((again.code, &again.json()["reason"]), (409, &json!("AlreadyExists")));
 
     // In a pool with room, the slower apply needs no retry. The port that it leaks is not chosen again.
-    cluster.create_team_pool("roomy", json!({"nodePorts": [span(30040, 30059)]})).await;
+    cluster.create_team_pool("roomy", json!({"nodePorts": [span(30060, 30079)]})).await;
     cluster.wait_until_synced().await;
     let (path, body) =
         (format!("{}/web?fieldManager=a", services_path("roomy")), service("web", &node_port_spec));
