@@ -72,6 +72,26 @@ pub(crate) fn owns_endpoints(slice: &EndpointSlice) -> bool {
     })
 }
 
+/// The endpoints of the manifest that was last applied, if the slice reveals them. A manifest that has [`ORIGINAL_CONDITIONS`] does not
+/// count: it is a copy of the stored slice, and so contains this controller's conditions.
+pub(crate) fn applied_endpoints(slice: &EndpointSlice) -> Vec<Endpoint> {
+    let entries = slice.metadata.managed_fields.iter().flatten();
+    let applies = entries.filter(|entry| entry.operation.as_deref() == Some("Apply"));
+    // A server-side apply owns the list only until someone changes it.
+    let is_unchanged = applies.filter_map(|entry| entry.fields_v1.as_ref()).any(|fields| {
+        let originals = &fields.0["f:metadata"]["f:annotations"][format!("f:{ORIGINAL_CONDITIONS}")];
+        fields.0.get("f:endpoints").is_some() && originals.is_null()
+    });
+    if is_unchanged {
+        return endpoints(slice).to_vec();
+    }
+    annotation(slice, keys::LAST_APPLIED)
+        .and_then(|text| serde_json::from_str::<EndpointSlice>(text).ok())
+        .filter(|manifest| annotation(manifest, ORIGINAL_CONDITIONS).is_none())
+        .and_then(|manifest| manifest.endpoints)
+        .unwrap_or_default()
+}
+
 pub(crate) fn endpoints(slice: &EndpointSlice) -> &[Endpoint] {
     slice.endpoints.as_deref().unwrap_or_default()
 }

@@ -17,7 +17,10 @@ use service_controllers_runtime::report::words::few as short_list;
 
 use super::coverage::{Check, CheckedSlice};
 use crate::annotation::ORIGINAL_CONDITIONS;
-use crate::slice::{address, annotation, endpoints, is_ready, is_terminating, owns_endpoints, takes_traffic};
+use crate::slice::{
+    address, annotation, applied_endpoints, endpoints, is_ready, is_terminating, owns_endpoints,
+    takes_traffic,
+};
 
 /// A merge patch of a slice.
 #[derive(Debug)]
@@ -58,6 +61,9 @@ struct Original {
     readiness: Readiness,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     terminating: bool,
+    /// Whether the last applied manifest already had the overriding conditions, although the author had replaced them since.
+    #[serde(default, rename = "inManifest", skip_serializing_if = "std::ops::Not::not")]
+    in_manifest: bool,
 }
 
 /// The value of [`ORIGINAL_CONDITIONS`].
@@ -74,9 +80,11 @@ impl Readiness {
 }
 
 impl Original {
-    /// Whether the endpoint still has conditions that the controller could have written. Any others come from a later edit by the author.
-    fn is_overridden_in(self, endpoint: &Endpoint) -> bool {
+    /// Whether the endpoint still has conditions that the controller could have written. Any others come from a later edit by the author,
+    /// and so do those that the author has `applied` since.
+    fn is_overridden_in(self, endpoint: &Endpoint, applied: Option<Readiness>) -> bool {
         match Readiness::of(endpoint) {
+            current if applied == Some(current) && !self.in_manifest => false,
             Readiness::FAILED => true,
             Readiness::DRAINING => self.terminating || is_terminating(endpoint),
             _ => false,
@@ -109,18 +117,24 @@ pub(super) fn patch(
     let slice = checked.object;
     let stored = recorded_originals(slice);
     let earlier_originals = stored.clone().unwrap_or_else(|| unrecorded_originals(checked));
+    let applied: BTreeMap<IpAddr, Readiness> = applied_endpoints(slice)
+        .iter()
+        .filter_map(|endpoint| Some((address(endpoint)?, Readiness::of(endpoint))))
+        .collect();
     let mut originals = Originals::new();
     let mut updated = endpoints(slice).to_vec();
     let mut changes = Vec::new();
     for endpoint in &mut updated {
         let Some(address) = address(endpoint) else { continue };
         let current = Readiness::of(endpoint);
-        let recorded = earlier_originals.get(&address).filter(|original| original.is_overridden_in(endpoint));
+        let applied = applied.get(&address).copied();
+        let recorded =
+            earlier_originals.get(&address).filter(|original| original.is_overridden_in(endpoint, applied));
         let original = recorded.map_or(current, |original| original.readiness);
         let new = readiness_for(endpoint, original, desired(address));
         if new != original {
-            originals
-                .insert(address, Original { readiness: original, terminating: is_terminating(endpoint) });
+            let (terminating, in_manifest) = (is_terminating(endpoint), applied == Some(new));
+            originals.insert(address, Original { readiness: original, terminating, in_manifest });
         }
         if new != current {
             let conditions = endpoint.conditions.get_or_insert_default();

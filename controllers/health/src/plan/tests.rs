@@ -166,6 +166,39 @@ fn an_endpoint_that_is_drained_while_it_fails_stays_unready(#[case] conditions: 
     assert_eq!(*cluster.conditions(1), conditions);
 }
 
+#[rstest]
+#[case::manifest(false, "+-")]
+#[case::copy_of_the_stored_slice(true, "++")]
+fn an_apply_of_the_conditions_of_a_failed_endpoint_drains_it(
+    #[case] is_copy: bool,
+    #[case] readiness: &str,
+    #[values(false, true)] is_server_side: bool,
+) {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.probe("+-");
+    let stored = &mut cluster.slices[0];
+    if is_server_side {
+        let annotation = format!("f:{}", if is_copy { ORIGINAL_CONDITIONS } else { HEALTH_CHECK });
+        stored["metadata"]["managedFields"][0] = json!({"manager": "helm", "operation": "Apply",
+            "fieldsV1": {"f:endpoints": {}, "f:metadata": {"f:annotations": {annotation: {}}}}});
+    } else {
+        let manifest = if is_copy { stored.clone() } else { json!({"endpoints": stored["endpoints"]}) };
+        stored["metadata"]["annotations"][keys::LAST_APPLIED] = json!(manifest.to_string());
+    }
+    cluster.settle();
+    cluster.probe("++ ++");
+    assert_eq!(cluster.readiness(), readiness);
+}
+
+#[test]
+fn a_drain_that_an_edit_has_ended_does_not_keep_a_recovered_endpoint_out() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    let mut manifest = slice("db");
+    manifest["endpoints"][1]["conditions"] = json!({"ready": false, "serving": false});
+    cluster.slices[0]["metadata"]["annotations"][keys::LAST_APPLIED] = json!(manifest.to_string());
+    assert_eq!(cluster.probe("+- +- ++"), ["+-", "++"]);
+}
+
 #[test]
 fn an_endpoint_that_stops_terminating_is_ready_again() {
     let mut cluster = Cluster::new("failureThreshold: 1");
