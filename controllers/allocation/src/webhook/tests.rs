@@ -638,7 +638,8 @@ fn a_system_service_falls_back_from_a_full_pool_but_avoids_exclusive_values(
     let webhook = webhook(Share::WHOLE, pool);
     let spec = json!({"serviceSelector": {"matchLabels": {"a": "b"}}, "exclusive": true, "nodePorts": [{"firstPort": 30001, "lastPort": 32767}], "priority": -1});
     webhook.ledger.with(|cache| {
-        cache.set_pool(serde_json::from_value(json!({"metadata": {"name": "others"}, "spec": spec})).unwrap())
+        cache
+            .set_pool(serde_json::from_value(json!({"metadata": {"name": "others"}, "spec": spec})).unwrap());
     });
     let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81}]);
     let new = service(namespace, &json!({"type": "NodePort", "ports": ports, "clusterIP": "10.96.0.10"}));
