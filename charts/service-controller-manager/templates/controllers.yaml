@@ -40,9 +40,6 @@
   {{- fail (printf "the chart's values cannot change a static pod; set %s in the pod's manifest instead" (join " and " .)) }}
 {{- end }}
 {{- include "scm.controllers.checkStaticPod" . }}
-{{- else if not (kindIs "bool" .Values.controllers.enabled) }}
-{{- /* No default is safe: true can start a second writer of EndpointSlices, and false can remove the only one. */}}
-{{- fail "controllers.enabled is required. Set it to true if our endpoint controllers replace those of kube-controller-manager; that was the default before 0.11.0. Set it to false if kube-controller-manager keeps running its own, as on EKS, GKE and AKS. If you run ours as static pods, set controllers.staticPod=true instead." }}
 {{- else if .Values.controllers.enabled }}
 {{- $args := include "scm.controllers.args" . | fromYamlArray }}
 {{- $files := .Values.controllers.networkPolicy | default false | ternary (list "policies.yaml") list }}

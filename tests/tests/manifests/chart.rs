@@ -103,8 +103,9 @@ fn each_component_renders_the_same_objects_as_its_kustomize_folder(
 #[ignore = "needs helm"]
 fn the_controllers_are_neither_installed_nor_removed_unasked(
     #[values("", "--is-upgrade", "--set controllers.staticPod=false")] flags: &str,
+    #[values("", "--set webhook.enabled=false", "--set proxy.enabled=true")] others: &str,
 ) {
-    let error = template_exactly(&format!("--set webhook.enabled=false {flags}")).unwrap_err();
+    let error = template_exactly(&format!("{flags} {others}")).unwrap_err();
     assert!(error.contains("controllers.enabled is required"), "{error}");
 }
 
@@ -139,7 +140,8 @@ fn the_chart_renders_with_the_defaults_of_the_last_release(
         "cp -RL {CHART}/. '{0}'; cp {LAST_RELEASE}/defaults.yaml '{0}/values.yaml'; helm template test '{0}' {flags}",
         copy.path().display()
     ));
-    assert_eq!(objects(&yaml.unwrap()), template(&flags).unwrap());
+    // The old default of `webhook.strict` stays.
+    assert_eq!(objects(&yaml.unwrap()), template(&format!("{flags},webhook.strict=false")).unwrap());
 }
 
 #[test]
@@ -161,7 +163,8 @@ fn monitoring_renders_the_same_objects_as_its_kustomize_folder() {
 #[test]
 #[ignore = "needs helm"]
 fn static_pods_are_monitored_in_place_of_the_deployment() {
-    let flags = "--namespace other --set controllers.staticPod=true,monitoring.enabled=true";
+    let flags =
+        "--namespace other --set controllers.staticPod=true,webhook.enabled=false,monitoring.enabled=true";
     let chart = normalized(template_exactly(flags).unwrap());
     for kind in ["Deployment", "Service", "ServiceMonitor"] {
         assert!(!chart.contains_key(&format!("{kind}/service-controller-manager")), "{kind}");
@@ -238,7 +241,7 @@ fn the_values_of_the_last_release_keep_their_meaning() {
     let with_proxy = format!("--set proxy.enabled=true,{WITHOUT_CONFIG_MAP}");
     assert_eq!(
         template_exactly(&format!("{defaults} {with_proxy}")).unwrap(),
-        template(&with_proxy).unwrap()
+        template(&format!("{with_proxy},webhook.strict=false")).unwrap()
     );
 
     let chart = normalized(template(&format!("{defaults} -f {LAST_RELEASE}/values.yaml")).unwrap());
