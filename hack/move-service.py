@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
+from itertools import takewhile
 from typing import Any
 
 Object = dict[str, Any]
@@ -30,11 +31,11 @@ ROUTING_FIELDS = (
     "internalTrafficPolicy",
     "trafficDistribution",
     "publishNotReadyAddresses",
-    "ipFamilies",
-    "ipFamilyPolicy",
 )
-# A released value can still look taken, and kube-apiserver checks a dry run against a random one of its ServiceCIDRs.
-TRANSIENT_ERRORS = ("already allocated", "failed to allocate IP", "failed calling webhook")
+OVER_QUOTA = "exceeded quota"
+WEBHOOK_DOWN = "failed calling webhook"
+# A released value can still look taken, and the webhook's own Service may just have moved.
+TRANSIENT_ERRORS = ("already allocated", "failed to allocate IP", WEBHOOK_DOWN)
 RETRY_SECONDS = 30
 
 
@@ -51,8 +52,9 @@ def kubectl(*arguments: str, body: Object | None = None, retry: tuple[str, ...] 
         if result.returncode == 0:
             response: Object = json.loads(result.stdout or "{}")
             return response
-        if time.monotonic() > deadline or not any(error in result.stderr for error in retry):
-            raise MoveError(result.stderr.strip())
+        message = "\n".join(line for line in result.stderr.splitlines() if not line.startswith("Warning: "))
+        if time.monotonic() > deadline or not any(error in message for error in retry):
+            raise MoveError(message or f"kubectl {arguments[0]} failed")
         time.sleep(0.05)
 
 
@@ -70,6 +72,12 @@ def lies_in(address: str, cidrs: list[str]) -> bool:
     return any(ip_address(address) in ip_network(cidr, strict=False) for cidr in cidrs)
 
 
+def can_allocate(cidr: Network, address: str) -> bool:
+    parsed = ip_address(address)
+    is_broadcast = cidr.version == 4 and parsed == cidr.broadcast_address
+    return parsed in cidr and parsed != cidr.network_address and not is_broadcast
+
+
 def addresses_in(spec: Object, old: Network) -> list[str]:
     return [address for address in spec.get("clusterIPs", []) if address != "None" and ip_address(address) in old]
 
@@ -78,10 +86,16 @@ def without(fields: Object, *names: str) -> Object:
     return {name: value for name, value in fields.items() if name not in names}
 
 
-def temporary_metadata(service: Object) -> Object:
+def released_addresses(spec: Object, old: Network, address: str | None) -> list[str]:
+    """A dual-stack Service keeps its other address, except that it cannot request its second address without its first."""
+    held: list[str] = spec["clusterIPs"]
+    return held if not address and ip_address(held[0]) in old else addresses_in(spec, old)
+
+
+def temporary_metadata(service: Object, state: Object) -> Object:
     """The labels put the temporary Service into the same pool, and the owner's deletion removes it."""
     metadata = service["metadata"]
-    suffix = hashlib.sha256(metadata["uid"].encode()).hexdigest()[:5]
+    suffix = hashlib.sha256(f"{metadata['uid']} {state['released']}".encode()).hexdigest()[:5]
     return {
         "name": f"{metadata['name'][:53]}-old-{suffix}",
         "namespace": metadata["namespace"],
@@ -90,24 +104,44 @@ def temporary_metadata(service: Object) -> Object:
     }
 
 
-def under_temporary_name(service: Object, spec: Object) -> Object:
-    return {"apiVersion": "v1", "kind": "Service", "metadata": temporary_metadata(service), "spec": spec}
+def new_service(metadata: Object, spec: Object) -> Object:
+    return {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
 
 
-def old_address_spec(spec: Object) -> Object:
+def requesting(spec: Object, addresses: list[str]) -> Object:
+    return without(spec, *ADDRESS_FIELDS) | ({"clusterIP": addresses[0], "clusterIPs": addresses} if addresses else {})
+
+
+def old_address_spec(state: Object) -> Object:
+    spec, released = state["spec"], state["released"]
     ports = [without(port, "nodePort") for port in spec["ports"]]
-    return {name: spec[name] for name in ADDRESS_FIELDS + ROUTING_FIELDS if name in spec} | {"ports": ports}
+    policy = "SingleStack" if len(released) == 1 else "RequireDualStack"
+    routing = {name: spec[name] for name in ROUTING_FIELDS if name in spec}
+    return requesting(routing | {"ports": ports, "ipFamilyPolicy": policy}, released)
 
 
-def new_address_spec(spec: Object, address: str | None) -> Object:
-    return without(spec, *ADDRESS_FIELDS) | ({"clusterIP": address} if address else {})
+def alias_spec(state: Object, temporary: Object, domain: str) -> Object:
+    """The selector and the ports keep the EndpointSlices as they are."""
+    kept = {name: value for name, value in old_address_spec(state).items() if name in ("selector", "ports")}
+    return kept | {"type": "ExternalName", "externalName": f"{temporary['name']}.{temporary['namespace']}.svc.{domain}"}
 
 
-def without_reserved_ports(spec: Object, reserved: set[int]) -> Object:
-    """A dry run has the temporary name, which may not have the ports that are reserved for the Service."""
-    ports = [without(port, "nodePort") if port.get("nodePort") in reserved else port for port in spec["ports"]]
-    others = without(spec, "healthCheckNodePort") if spec.get("healthCheckNodePort") in reserved else spec
-    return others | {"ports": ports}
+def new_address_spec(state: Object) -> Object:
+    def successor(held: str) -> str:
+        if held not in state["released"]:
+            return held
+        address: str = state["to"] or ""
+        return address if address and ip_address(address).version == ip_address(held).version else ""
+
+    return requesting(state["spec"], list(takewhile(bool, map(successor, state["spec"]["clusterIPs"]))))
+
+
+def without_values(spec: Object, values: set[Any]) -> Object:
+    """Leaves these node ports and addresses to the allocator."""
+    ports = [without(port, "nodePort") if port.get("nodePort") in values else port for port in spec["ports"]]
+    others = without(spec, "healthCheckNodePort") if spec.get("healthCheckNodePort") in values else spec
+    addresses = takewhile(lambda address: address not in values, spec.get("clusterIPs", []))
+    return requesting(others | {"ports": ports}, list(addresses))
 
 
 def selects(selector: Object, target: Object) -> bool:
@@ -120,59 +154,89 @@ def selects(selector: Object, target: Object) -> bool:
     return selector.get("matchLabels", {}).items() <= labels.items() and all(map(holds, selector.get("matchExpressions", [])))
 
 
-def is_steered(service: Object, namespace: Object, pools: list[Object], old: Network) -> bool:
-    """Whether the Service's pool avoids the old range. A dry run cannot tell, because it gets no address from a pool."""
+def is_steered(service: Object, pools: list[Object], old: Network, usable: list[Network]) -> bool:
+    """Whether the Service's pool has usable addresses, and none in the old range. A dry run gets no address from a pool."""
+    namespace = kubectl("get", "namespace", service["metadata"]["namespace"])
     for pool in sorted(pools, key=lambda pool: (-pool["spec"].get("priority", 0), pool["metadata"]["name"])):
         rules = pool["spec"]
-        listed = [ip_network(cidr, strict=False) for cidr in rules.get("addresses", [])]
-        if (
-            any(cidr.version == old.version for cidr in listed)
-            and selects(rules.get("namespaceSelector", {}), namespace)
-            and selects(rules.get("serviceSelector", {}), service)
-        ):
-            return not any(cidr.overlaps(old) for cidr in listed)
+        listed = [cidr for text in rules.get("addresses", []) if (cidr := ip_network(text, strict=False)).version == old.version]
+        if listed and selects(rules.get("namespaceSelector", {}), namespace) and selects(rules.get("serviceSelector", {}), service):
+            is_usable = any(cidr.overlaps(other) for cidr in listed for other in usable)
+            return is_usable and not any(cidr.overlaps(old) for cidr in listed)
     return False
 
 
-def check(service: Object, old: Network, address: str | None) -> None:
-    """Raises an error if either address would be rejected. Later, the old address would already have been released."""
-    spec, metadata = service["spec"], service["metadata"]
-    ranges = kubectl("get", "servicecidrs")["items"]
-    usable = [cidr for item in ranges if "deletionTimestamp" not in item["metadata"] for cidr in item["spec"]["cidrs"]]
-    for needed in spec["clusterIPs"] + ([address] if address else []):
-        if not lies_in(needed, usable):
-            raise MoveError(f"{needed} is in no ServiceCIDR that allocates; create one that covers it")
-    if address and kubectl("get", "ipaddress", address, "--ignore-not-found"):
-        raise MoveError(f"{address} is already allocated; choose another address")
+def reserved_values(service: Object, pools: list[Object]) -> set[int | str]:
+    own = [item for pool in pools for item in pool["spec"].get("reservations", []) if key({"metadata": item}) == key(service)]
+    return {item["nodePort"] if "nodePort" in item else str(ip_address(item["address"])) for item in own}
 
-    pools = kubectl("get", "servicepools")["items"]
-    if not address and not is_steered(service, kubectl("get", "namespace", metadata["namespace"]), pools, old):
+
+def check_addresses(service: Object, state: Object, pools: list[Object], old: Network) -> None:
+    """Checks what a dry run cannot show."""
+    held, address = state["spec"]["clusterIPs"], state["to"]
+    ranges = [item for item in kubectl("get", "servicecidrs")["items"] if "deletionTimestamp" not in item["metadata"]]
+    usable = [ip_network(cidr, strict=False) for item in ranges for cidr in item["spec"]["cidrs"]]
+    for needed in held + ([address] if address else []):
+        if not any(can_allocate(cidr, needed) for cidr in usable):
+            raise MoveError(f"no ServiceCIDR can allocate {needed}; create one that covers it")
+    reserved = [value for value in reserved_values(service, pools) if isinstance(value, str) and value not in held]
+    for wanted in [address] if address else reserved:
+        if kubectl("get", "ipaddress", wanted, "--ignore-not-found"):
+            raise MoveError(f"its new address {wanted} is already allocated; free it, or pass another with --to")
+    if not address and not is_steered(service, pools, old, usable):
         raise MoveError(f"no ServicePool keeps its new address out of {old}; steer new Services first, or pass --to")
-    reserved: set[int] = set()
     for pool in pools:
-        rules = pool["spec"]
-        for held in spec["clusterIPs"]:
-            if rules.get("coolDownSeconds") and lies_in(held, rules.get("addresses", [])):
-                raise MoveError(f"{held} would cool down; remove it from ServicePool {pool['metadata']['name']} first")
-        for reservation in rules.get("reservations", []):
-            if key({"metadata": reservation}) == key(service) and "nodePort" in reservation:
-                reserved.add(reservation["nodePort"])
-
-    if kubectl("get", "service", temporary_metadata(service)["name"], "-n", metadata["namespace"], "--ignore-not-found"):
-        raise MoveError("the temporary Service of an earlier move still exists; delete it first")
-    kubectl("create", "--dry-run=server", body=under_temporary_name(service, old_address_spec(spec)))
-    moved = without_reserved_ports(new_address_spec(spec, address), reserved)
-    try:
-        kubectl("create", "--dry-run=server", body=under_temporary_name(service, moved), retry=("failed to allocate IP",))
-    except MoveError as error:
-        # The Service still has its node ports. kube-apiserver reports that only after the webhook has accepted them.
-        if "already allocated" not in str(error):
-            raise
+        for released in state["released"]:
+            if pool["spec"].get("coolDownSeconds") and lies_in(released, pool["spec"].get("addresses", [])):
+                raise MoveError(f"{released} would cool down; remove it from ServicePool {pool['metadata']['name']} first")
 
 
-def copy_slices(service: Object) -> None:
+def check_quotas(service: Object) -> None:
+    """A quota that has been lowered below its usage would not give the node ports or the load balancer back."""
+    needed = {"NodePort": ["services.nodeports"], "LoadBalancer": ["services.nodeports", "services.loadbalancers"]}
+    for resource in needed.get(service["spec"]["type"], []):
+        for quota in kubectl("get", "resourcequotas", "-n", service["metadata"]["namespace"])["items"]:
+            used, hard = (quota.get("status", {}).get(field, {}).get(resource, "") for field in ("used", "hard"))
+            if used.isdigit() and hard.isdigit() and int(used) > int(hard):
+                raise MoveError(f"ResourceQuota {quota['metadata']['name']} is exceeded; raise its {resource} to {used}")
+
+
+def try_create(metadata: Object, spec: Object, *harmless: str) -> None:
+    """Raises an error if admission would reject this Service, unless the error contains one of the texts in `harmless`.
+
+    kube-apiserver allocates after it has asked our webhook, but before it asks the quotas and the other policies. In these dry runs it
+    may fail to allocate, because the ports are still taken, and because it checks an address against a random one of its ServiceCIDRs.
+    So the first dry run shows the values to our webhook, and the second shows the rest to the others.
+    """
+    values = {*spec.get("clusterIPs", []), spec.get("healthCheckNodePort"), *(port.get("nodePort") for port in spec["ports"])}
+    for tried, expected in (
+        (spec, ("failed to allocate IP", "provided port is already allocated")),
+        (without_values(spec, values), ('service-control-plane.io" denied',)),
+    ):
+        try:
+            # The random ServiceCIDR is "not ready" if it is terminating.
+            kubectl("create", "--dry-run=server", body=new_service(metadata, tried), retry=(WEBHOOK_DOWN, "allocator not ready"))
+            return
+        except MoveError as error:
+            if not any(text in str(error) for text in expected + harmless):
+                raise
+
+
+def check(service: Object, state: Object, old: Network, domain: str) -> None:
+    """Raises an error if a step would be rejected. Later, the old address would already have been released."""
+    pools = kubectl("get", "servicepools")["items"]
+    check_addresses(service, state, pools, old)
+    check_quotas(service)
+    temporary = temporary_metadata(service, state)
+    replace_spec(service, alias_spec(state, temporary, domain), "--dry-run=server")
+    try_create(temporary, old_address_spec(state))
+    # A copy stands in for the restored Service. Unlike the Service, it has no reservations, and needs a quota of its own.
+    copy = temporary | {"annotations": service["metadata"].get("annotations", {})}
+    try_create(copy, without_values(new_address_spec(state), reserved_values(service, pools)), OVER_QUOTA)
+
+
+def copy_slices(service: Object, metadata: Object) -> None:
     """Gives the temporary Service the endpoints of a Service without a selector."""
-    metadata = temporary_metadata(service)
     selector = f"{SERVICE_NAME}={service['metadata']['name']}"
     for number, item in enumerate(kubectl("get", "endpointslices", "-n", metadata["namespace"], "-l", selector)["items"]):
         labels = {TEMPORARY: service["metadata"]["name"], SERVICE_NAME: metadata["name"]}
@@ -180,41 +244,46 @@ def copy_slices(service: Object) -> None:
         kubectl("apply", "--server-side", body=copy)
 
 
-def patch(service: Object, kind: str, changes: object) -> Object:
+def patch(service: Object, kind: str, changes: object, *flags: str) -> Object:
     name, namespace = service["metadata"]["name"], service["metadata"]["namespace"]
     # A quota counts released node ports until its controller has noticed the release.
-    retry = (*TRANSIENT_ERRORS, "exceeded quota")
-    return kubectl("patch", "service", name, "-n", namespace, f"--type={kind}", "--patch", json.dumps(changes), retry=retry)
+    retry = (*TRANSIENT_ERRORS, OVER_QUOTA)
+    return kubectl("patch", "service", name, "-n", namespace, f"--type={kind}", "--patch", json.dumps(changes), *flags, retry=retry)
 
 
-def replace_spec(service: Object, spec: Object) -> Object:
+def replace_spec(service: Object, spec: Object, *flags: str) -> Object:
     """Fails if another client has changed the spec. Controllers may change the rest of the Service during a move."""
     unchanged = {"op": "test", "path": "/spec", "value": service["spec"]}
-    return patch(service, "json", [unchanged, {"op": "replace", "path": "/spec", "value": spec}])
+    return patch(service, "json", [unchanged, {"op": "replace", "path": "/spec", "value": spec}], *flags)
 
 
-def move(service: Object, old: Network, address: str | None, domain: str) -> Object:
+def plan(service: Object, old: Network, address: str | None, domain: str) -> Object:
+    """Returns the state of a new move, which has been checked, or that of an interrupted one. This changes nothing."""
+    spec, state = service["spec"], saved_state(service)
+    if state and not addresses_in(spec, old):
+        return state | {"to": address or state["to"]}
+    owners = state["managedFields"] if state else service["metadata"].get("managedFields")
+    state = {"spec": spec, "managedFields": owners, "released": released_addresses(spec, old, address), "to": address}
+    check(service, state, old, domain)
+    return state
+
+
+def move(service: Object, state: Object, domain: str) -> Object:
     """Does the steps that remain, and returns the moved Service."""
-    temporary = temporary_metadata(service)
-    state = saved_state(service)
-    if state is None or addresses_in(service["spec"], old):
-        check(service, old, address)
+    temporary = temporary_metadata(service, state)
+    if service["spec"] == state["spec"]:
         if not service["spec"].get("selector"):
-            copy_slices(service)
-        state = {"spec": service["spec"], "managedFields": service["metadata"].get("managedFields"), "to": address}
+            copy_slices(service, temporary)
         patch(service, "merge", {"metadata": {"annotations": {SAVED: json.dumps(state)}}})
-        # The selector and the ports keep the EndpointSlices as they are.
-        kept = {name: value for name, value in old_address_spec(state["spec"]).items() if name in ("selector", "ports")}
-        alias = f"{temporary['name']}.{temporary['namespace']}.svc.{domain}"
-        service = replace_spec(service, kept | {"type": "ExternalName", "externalName": alias})
+        service = replace_spec(service, alias_spec(state, temporary, domain))
         needs_temporary = True
     else:
         needs_temporary = not kubectl("get", "service", temporary["name"], "-n", temporary["namespace"], "--ignore-not-found")
 
     if service["spec"]["type"] == "ExternalName":
         if needs_temporary:
-            kubectl("create", body=under_temporary_name(service, old_address_spec(state["spec"])))
-        service = replace_spec(service, new_address_spec(state["spec"], address or state["to"]))
+            kubectl("create", body=new_service(temporary, old_address_spec(state)))
+        service = replace_spec(service, new_address_spec(state))
     # The fields get their owners back, so that the next server-side apply does not conflict with this script.
     return patch(service, "merge", {"metadata": {"annotations": {SAVED: None}, "managedFields": state["managedFields"]}})
 
@@ -247,24 +316,30 @@ def main() -> int:
     parser.add_argument("--to", type=ip_address, metavar="ADDRESS", help="the new address of the one named Service")
     parser.add_argument("--cluster-domain", default="cluster.local", help="default: %(default)s")
     arguments = parser.parse_args()
-    if arguments.to and (len(arguments.names) != 1 or arguments.to in arguments.old):
-        parser.error("--to needs the name of one Service, and an address outside the range")
-    address = str(arguments.to) if arguments.to else None
+    old, to, domain = arguments.old, arguments.to, arguments.cluster_domain
+    if to and (len(arguments.names) != 1 or to.version != old.version or to in old):
+        parser.error("--to needs the name of one Service, and an address of the range's family that lies outside it")
 
-    subject = ""
+    subject, status = "", 0
     try:
-        for listed in select(kubectl("get", "services", "--all-namespaces")["items"], arguments.old, arguments.names):
+        for listed in select(kubectl("get", "services", "--all-namespaces")["items"], old, arguments.names):
             subject = f"{key(listed)}: "
-            service = kubectl("get", "service", listed["metadata"]["name"], "-n", listed["metadata"]["namespace"])
-            spec = move(service, arguments.old, address, arguments.cluster_domain)["spec"]
-            if addresses_in(spec, arguments.old):
-                raise MoveError("its new address is in the old range too; delete its temporary Service, and pass --to")
+            try:
+                service = kubectl("get", "service", listed["metadata"]["name"], "-n", listed["metadata"]["namespace"])
+                state = plan(service, old, str(to) if to else None, domain)
+            except (MoveError, ValueError) as error:
+                print(f"error: {key(listed)} was not changed: {error}", file=sys.stderr)
+                status = 1
+                continue
+            spec = move(service, state, domain)["spec"]
+            if addresses_in(spec, old):
+                raise MoveError("its new address is in the old range too; check that the webhook runs and its pool is not full")
             print(f"{key(service)} moved to {', '.join(spec['clusterIPs'])}", flush=True)
     except (MoveError, OSError, KeyboardInterrupt) as error:
         print(f"error: {subject}{str(error) or 'interrupted'}", file=sys.stderr)
         print("Run the same command again to continue.", file=sys.stderr)
         return 1
-    return 0
+    return status
 
 
 if __name__ == "__main__":

@@ -111,7 +111,7 @@ if [[ \$1 != get && \$* != *--dry-run* ]]; then
     echo >>writes
     [[ \$(wc -l <writes) != "\$FAILING_WRITE" ]] || exit 1
 fi
-exec $KUBE_BIN/kubectl "\$@"
+exec $(administer 'type -P kubectl') "\$@"
 END
     chmod +x "$work/failing/kubectl"
     for step in 1 2 3 4 5; do
@@ -119,6 +119,7 @@ END
         rm -f "$work/writes"
         ! administer "FAILING_WRITE=$step PATH=$work/failing:\$PATH hack/move-service.py $old_range default/interrupted-$step" 2>/dev/null ||
             die "the move has fewer than $step writes"
+        [[ $(wc -l <"$work/writes") == "$step" ]] || die "the move did not stop at write $step"
         administer "hack/move-service.py $old_range default/interrupted-$step"
         [[ $(spec_but_addresses "interrupted-$step") == "$before" ]] || die "an interruption before write $step changed the Service"
         retry request "$address"
@@ -204,6 +205,9 @@ expect_rejection "no ServicePool keeps its new address out"
 follow "Steer new Services"
 expect_rejection_by_pool "{priority: -2, addresses: [$old_range], coolDownSeconds: 60}" "would cool down" >/dev/null
 expect_rejection_by_pool "{addresses: [10.112.8.0/24], fallback: Forbidden}" "ServicePool obstacle" >/dev/null
+kubectl annotate service web service-control-plane.io/require-pool=missing >/dev/null
+expect_rejection "requires ServicePool missing"
+kubectl annotate service web service-control-plane.io/require-pool- >/dev/null
 interrupt_and_resume
 move_services_under_traffic
 restart_kubelets_with_new_dns
