@@ -65,7 +65,7 @@ impl DesiredEndpoints {
             // As in upstream, a pod that is skipped for another reason still gets a port group. An existing empty slice with that group's
             // ports is then kept.
             let group = *resolved
-                .entry(has_named_targets.then(|| Arc::as_ptr(&pod.named_ports)))
+                .entry(has_named_targets.then_some(Arc::as_ptr(&pod.named_ports)))
                 .or_insert_with(|| desired.group_for(target_ports::resolve(inputs.service, pod)));
             match verdict {
                 Ok(conditions) => {
@@ -74,7 +74,7 @@ impl DesiredEndpoints {
                     endpoints.push(Some(endpoint(pod, node, inputs.service, family, conditions)));
                 }
                 Err(LeftOut::NoNode | LeftOut::NodeUnknown) => {
-                    desired.without_node.push(Arc::clone(&pod.name))
+                    desired.without_node.push(Arc::clone(&pod.name));
                 }
                 Err(_) => {}
             }
