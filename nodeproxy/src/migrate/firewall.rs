@@ -74,6 +74,23 @@ impl FilterTable {
         Ok(())
     }
 
+    /// Rewrites a `KUBE-FORWARD` that drops invalid packets. Its other rules stay, because a firewall may need them.
+    ///
+    /// kube-proxy's version of the rule has the match `nfacct`, with which the output of `nft list ruleset` does not load.
+    pub(crate) async fn pass_invalid_packets(self, mark: u32) -> Result<()> {
+        let is_dropping = if self.is_legacy {
+            read_legacy(self.family, "filter").await?.is_some_and(|filter| drops_invalid_packets(&filter))
+        } else {
+            netlink::read_filter_chain(self.family, "FORWARD")
+                .is_ok_and(|filter| drops_invalid_packets(&filter))
+        };
+        if is_dropping {
+            self.maintain(&FilterChain::Forward { mark, drops_invalid: false }, Placement::BelowBans, false)
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Empties `KUBE-NODEPORTS`, if that chain exists.
     pub(crate) async fn close_health_ports(self) -> Result<()> {
         let exists = if self.is_legacy {
@@ -88,6 +105,10 @@ impl FilterTable {
         }
         Ok(())
     }
+}
+
+fn drops_invalid_packets<Id>(filter: &Inventory<Id>) -> bool {
+    filter.has_jump("FORWARD", KUBE_FORWARD) && filter.has_jump(KUBE_FORWARD, "DROP")
 }
 
 /// Reads a table of legacy iptables, but only if the table exists. Listing a missing table would create it.

@@ -82,6 +82,21 @@ async fn the_rule_exists_only_where_kube_proxy_has_it(#[values("nft", "legacy")]
     until("the rule is removed", || has_rule() == [false; 2]).await;
 }
 
+/// kube-proxy's own rule would also keep a saved ruleset from loading.
+#[rstest]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn mode_nftables_removes_the_rule_of_kube_proxy(#[values("nft", "legacy")] variant: &str) {
+    let node = Node::start().await;
+    node.use_iptables(variant);
+    let rules = || sh(&format!("iptables-{variant} -S KUBE-FORWARD"));
+    node.start_kube_proxy().await.terminate().await.unwrap();
+    assert!(rules().contains("INVALID"));
+    let _ours = node.start_our_proxy("--proxy-mode=nftables").await;
+    assert!(!rules().contains("INVALID") && rules().matches("ACCEPT").count() == 2, "{}", rules());
+    sh("nft list ruleset | unshare --net nft -f -");
+}
+
 /// Without the programs, the proxy writes its chain to iptables-nft, where the exemptions of a legacy firewall do not apply.
 #[rstest]
 #[case::legacy_node("legacy", false)]

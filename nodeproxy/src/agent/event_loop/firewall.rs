@@ -25,8 +25,6 @@ const CANNOT_DROP_INVALID: &str = "cannot add the rule of KUBE-FORWARD that drop
 pub(super) struct Firewall {
     /// Whether the node was served without `KUBE-FORWARD`: in mode `nftables`, or by a proxy that did not write the chain.
     appends_forward_jump: bool,
-    /// The families in which an earlier process of this proxy maintained `KUBE-FORWARD`.
-    inherited_families: Vec<Family>,
     /// The families that may have been served without `KUBE-NODEPORTS`, until that chain has been written.
     upgraded_families: Vec<Family>,
     /// The health check node ports at the last write.
@@ -41,11 +39,10 @@ impl Firewall {
         let has = |family, chain| migrate::has_chain(family, TABLE, chain);
         let upgraded_families: Vec<Family> =
             families.iter().copied().filter(|family| has(*family, "nat-prerouting")).collect();
-        let inherited_families: Vec<Family> =
-            upgraded_families.iter().copied().filter(|family| has(*family, "early/nat-prerouting")).collect();
         Self {
-            appends_forward_jump: inherited_families != upgraded_families,
-            inherited_families,
+            appends_forward_jump: upgraded_families
+                .iter()
+                .any(|family| !has(*family, "early/nat-prerouting")),
             upgraded_families,
             health_ports: HashMap::new(),
             has_failed: false,
@@ -82,7 +79,10 @@ impl Agent {
     /// Writes each chain that is missing or outdated. With `is_startup`, it writes both chains in any case.
     pub(super) async fn maintain_firewall(&mut self, is_startup: bool) {
         if !self.maintains_firewall() {
-            return self.stop_dropping_invalid_packets().await;
+            if is_startup {
+                self.stop_dropping_invalid_packets().await;
+            }
+            return;
         }
         // kube-proxy has this rule only in mode `iptables`, and only if conntrack checks the TCP window.
         let drops_invalid = self.settings.mode == Mode::Iptables
@@ -135,17 +135,14 @@ impl Agent {
         }
     }
 
-    /// Removes the rule for invalid packets after a change to mode `nftables`. The rest of `KUBE-FORWARD` stays, because a firewall may
-    /// need it.
+    /// In mode `nftables`, removes the rule for invalid packets that either proxy's mode `iptables` has left.
     async fn stop_dropping_invalid_packets(&mut self) {
         if self.settings.proxy_name.is_some() || self.settings.backend != Backend::Nftables {
             return;
         }
-        let chain = FilterChain::Forward { mark: self.rules.mark, drops_invalid: false };
-        for family in std::mem::take(&mut self.firewall.inherited_families) {
-            if let Err(error) =
-                FilterTable::of(family).await.maintain(&chain, Placement::BelowBans, false).await
-            {
+        for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
+        {
+            if let Err(error) = FilterTable::of(family).await.pass_invalid_packets(self.rules.mark).await {
                 tracing::warn!(%family, %error, "cannot update KUBE-FORWARD, which may still drop invalid packets");
             }
         }
