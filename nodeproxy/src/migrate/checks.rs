@@ -11,6 +11,10 @@ use crate::{
     iptables::Tool,
 };
 
+/// Whoever accepts the finding about legacy iptables after IPVS also accepts what the check of the firewall could not read.
+const UNCHECKED_FIREWALL: &str = ". The check ipvs-firewall cannot read legacy iptables either, so look at its chain INPUT yourself: \
+    a takeover opens the node ports and load balancers that it blocks";
+
 /// A takeover check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TakeoverCheck {
@@ -65,7 +69,7 @@ impl Replacement<'_> {
         let mut findings = Vec::new();
         for check in TakeoverCheck::ALL {
             let warning = match check {
-                TakeoverCheck::LegacyIptables if previous != Mode::Nftables => self.legacy_rules_warning().await,
+                TakeoverCheck::LegacyIptables if previous != Mode::Nftables => self.legacy_rules_warning(uses_ipvs).await,
                 TakeoverCheck::IpvsFirewall if uses_ipvs => self.input_firewall_warning().await,
                 TakeoverCheck::IpvsLocalAddresses if uses_ipvs => self.local_route_warning(),
                 TakeoverCheck::ProxyMode if previous == Mode::Iptables && self.defaults_to_nftables => Some(
@@ -81,7 +85,7 @@ impl Replacement<'_> {
         findings
     }
 
-    async fn legacy_rules_warning(self) -> Option<String> {
+    async fn legacy_rules_warning(self, uses_ipvs: bool) -> Option<String> {
         // kube-proxy uses one variant of iptables for both families, so any legacy table then belongs to another program.
         if self.families.iter().any(|family| netlink::has_chain(*family, "nat", "KUBE-SERVICES")) {
             return None;
@@ -91,10 +95,11 @@ impl Replacement<'_> {
             let rewrites = self.backend == Backend::Iptables
                 && matches!(Tool::system(family).uses_nftables().await, Ok(false));
             if !rewrites && let Err(error) = Tool::legacy(family).check().await {
+                let firewall = if uses_ipvs { UNCHECKED_FIREWALL } else { "" };
                 return Some(format!(
                     "this proxy cannot remove kube-proxy's rules from legacy iptables ({error}), so a Service without endpoints would \
                      still reach its old pods; give the proxy the legacy iptables programs, or, once kube-proxy has stopped, reboot the \
-                     node or run `kube-proxy --cleanup` on it"
+                     node or run `kube-proxy --cleanup` on it{firewall}"
                 ));
             }
         }

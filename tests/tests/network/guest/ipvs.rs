@@ -423,6 +423,23 @@ async fn a_firewall_in_the_input_hook_fails_a_takeover_check() {
     until("the check passes", || get("127.0.0.1:10300/startupz").ends_with("200")).await;
 }
 
+/// The guest has no programs with the names of legacy iptables, like the image.
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn an_unreadable_firewall_is_named_and_the_rules_of_the_drain_load() {
+    let node = start_node().await;
+    node.use_iptables("legacy");
+    let upstream = start_kube_proxy(&node).await;
+    let (status, log) = node.spawn(BINARY, "proxy --preflight").ended().await.unwrap();
+    assert_eq!(status.code(), Some(1), "{log}");
+    has(&log, &["check legacy-iptables failed", "ipvs-firewall cannot read"]);
+
+    let _flows = start_flows();
+    let _ours = take_over(&node, upstream, "--ignore-takeover-checks=legacy-iptables").await;
+    sh("ip netns add boot; nft list ruleset | ip netns exec boot nft -f -");
+    has(&sh("ip netns exec boot nft list tables"), &["ip ipvs-drain", "ip6 ipvs-drain"]);
+}
+
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
 async fn a_local_route_for_an_external_address_fails_a_takeover_check() {
