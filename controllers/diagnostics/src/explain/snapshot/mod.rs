@@ -6,6 +6,7 @@
 mod events;
 mod evidence;
 mod health;
+mod nodes;
 mod pods;
 mod silent;
 
@@ -40,8 +41,7 @@ use crate::index::endpoints::EndpointsObject;
 use crate::index::slice_set::SliceSet;
 use crate::keys;
 use crate::objects::{
-    AddressWire, EndpointsWire, IpAddressWire, MetaWire, NodeWire, ServiceWire, SliceWire, SubsetWire,
-    partial,
+    AddressWire, EndpointsWire, IpAddressWire, MetaWire, ServiceWire, SliceWire, SubsetWire, partial,
 };
 use crate::subsets::{Subset, SubsetAddress};
 use crate::text::{Labels, Text};
@@ -299,11 +299,7 @@ impl Snapshot {
         match kind {
             Kind::Service => self.add_service(json),
             Kind::Pod => self.add_pod(json),
-            Kind::Node => {
-                self.index.apply_node(&read::<NodeWire>(json)?);
-                self.related.pools.add_node(json);
-                Ok(())
-            }
+            Kind::Node => self.add_node(json),
             Kind::EndpointSlice => self.add_slice(json),
             Kind::Endpoints => self.add_endpoints(json),
             Kind::Event => self.add_event(json),
