@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::Method;
 use parking_lot::{Mutex, MutexGuard};
 use service_controllers::runtime::{ControllerSet, Settings};
-use service_controllers_allocation::allocation;
+use service_controllers_allocation::{allocation, load_balancer};
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::lease::Candidate;
 use tokio::sync::Notify;
@@ -316,6 +316,33 @@ async fn failed_writes_of_events_are_logged_once() {
         event_lines[0].contains("WARN missing RBAC permission")
             && event_lines[0].contains("lacks=\"create events\"")
     );
+}
+
+#[rstest::rstest]
+#[case("loadbalancerpools", r#""name":"lan""#)]
+#[case("ipaddresspools", r#""name":"lan","namespace":"metallb-system""#)]
+#[tokio::test(start_paused = true)]
+async fn a_failed_write_names_the_kind_of_load_balancer_pool(
+    #[case] resource: &'static str,
+    #[case] name: &str,
+) {
+    let pool = format!(
+        r#"{{"metadata":{{{name},"uid":"p","resourceVersion":"4"}},"spec":{{"addresses":["192.0.2.0/28"]}}}}"#
+    );
+    let server = Server::new(move |request| match request.last_segment() {
+        _ if request.is_write() => respond(403, ""),
+        _ if request.is_watch() => crate::server::idle_watch(),
+        listed if listed == resource => list(5, &[&pool]),
+        _ => empty_list(5),
+    });
+    let mut set = ControllerSet::new(Settings::default());
+    let balancer = set.load_balancer.insert(load_balancer::Settings::default());
+    balancer.metallb_namespace = Some("metallb-system".to_owned());
+    let log = Log::capture("warn");
+    let _controllers = Running::start_set(server.client(), set);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let (lines, object) = (log.take(), format!("object=\"{resource}/lan\""));
+    assert!(lines.iter().any(|line| line.contains(&object)), "{lines:#?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Service;
 use parking_lot::Mutex;
 use service_allocators::load_balancer::{Labels, PoolKind, is_load_balancer};
 use service_allocators::pools::Level;
-use service_client::objects::ObjectKind;
+use service_client::objects::{ObjectKind, Watched};
 use service_client::watch::cache::ObjectName;
 use service_client::watch::stream::Selectors;
 use service_controllers_runtime::controller::Controller;
@@ -227,10 +227,10 @@ impl PoolReconciler {
         new_faults.iter().map(|fault| (fault.reason, fault.message.clone())).chain(usage_event).collect()
     }
 
-    async fn apply(
+    async fn apply<K: Watched + kube::Resource<DynamicType = ()>>(
         &self,
         attempt: &Attempt,
-        object: &impl kube::Resource<DynamicType = ()>,
+        object: &K,
         events: Vec<(&'static str, String)>,
         patch: Option<serde_json::Value>,
     ) -> Outcome {
@@ -238,7 +238,7 @@ impl PoolReconciler {
             attempt.emit(ObjectEvent::warning(object, reason, message));
         }
         if let Some(patch) = patch {
-            self.patcher.merge(attempt, (ObjectKind::Pools, object), Some("status"), patch).await?;
+            self.patcher.merge(attempt, (K::KIND, object), Some("status"), patch).await?;
         }
         Ok(None)
     }
