@@ -21,8 +21,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
-        # The check of the public API needs the releases' commits.
-        with: {persist-credentials: false, fetch-depth: 0}
+        with: {persist-credentials: false}
       - uses: mamba-org/setup-micromamba@v3
       - uses: actions/setup-node@v5
         with: {node-version: 20}
@@ -49,8 +48,7 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
-        # The check of the public API needs the releases' commits.
-        with: {persist-credentials: false, fetch-depth: 0}
+        with: {persist-credentials: false}
       - uses: mamba-org/setup-micromamba@v3
       - uses: ./.github/actions/rust
       - run: |

@@ -30,7 +30,7 @@ pub(super) enum RunningComponent {
     /// The thread of the built-in proxy or announcer.
     Thread(thread::JoinHandle<()>),
     /// The task that runs and restarts an external program.
-    Cli(JoinHandle<()>),
+    Program(JoinHandle<()>),
 }
 
 impl RunningComponent {
@@ -60,7 +60,7 @@ impl RunningComponent {
             Self::Thread(thread) => {
                 let _ = tokio::task::spawn_blocking(move || thread.join()).await;
             }
-            Self::Cli(task) => {
+            Self::Program(task) => {
                 let _ = task.await;
             }
         }
@@ -98,7 +98,7 @@ impl ProxyLauncher {
                 self.supervise(command, &shutdown).await;
             }
         });
-        Ok(RunningComponent::Cli(task))
+        Ok(RunningComponent::Program(task))
     }
 
     async fn supervise(&self, mut command: Command, shutdown: &CancellationToken) {

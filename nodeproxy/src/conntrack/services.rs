@@ -93,13 +93,13 @@ impl UdpServices {
     }
 
     fn release(&mut self, key: &ServiceKey, frontend: FrontendAddress) {
-        let Some(fronts_on_port) = self.by_port.get_mut(&frontend.port()) else { return };
-        let claims = fronts_on_port.entry(frontend).or_default();
+        let Some(frontends_on_port) = self.by_port.get_mut(&frontend.port()) else { return };
+        let claims = frontends_on_port.entry(frontend).or_default();
         claims.retain(|(_, claimant), _| claimant != key);
         if claims.is_empty() {
-            fronts_on_port.remove(&frontend);
+            frontends_on_port.remove(&frontend);
         }
-        if fronts_on_port.is_empty() {
+        if frontends_on_port.is_empty() {
             self.by_port.remove(&frontend.port());
         }
     }

@@ -35,7 +35,7 @@ struct Tables {
     /// The tables that the last read could not list, each with the cause and the remedy.
     unreadable: BTreeMap<&'static str, String>,
     /// UDP frontends in chains that this process did not write.
-    found_fronts: BTreeSet<FrontendAddress>,
+    found_frontends: BTreeSet<FrontendAddress>,
     /// Whether the last read found the canary, a chain that kube-proxy creates when it starts.
     has_seen_canary: bool,
 }
@@ -71,7 +71,7 @@ impl Tables {
         for chain in ["KUBE-SERVICES", "KUBE-NODEPORTS"] {
             let [found, written] = [&saved, &self.written].map(|rules| rules.get("nat")?.get(chain));
             let rules = found.filter(|_| found != written).into_iter().flatten();
-            self.found_fronts.extend(rules.filter_map(|rule| udp_frontend(rule, self.family)));
+            self.found_frontends.extend(rules.filter_map(|rule| udp_frontend(rule, self.family)));
         }
         (saved, damaged)
     }
@@ -125,7 +125,7 @@ impl IptablesSyncer {
                         family,
                         written: Ruleset::new(),
                         unreadable: BTreeMap::new(),
-                        found_fronts: BTreeSet::new(),
+                        found_frontends: BTreeSet::new(),
                         has_seen_canary: false,
                     });
                 }
@@ -205,7 +205,7 @@ impl IptablesSyncer {
     /// Returns and resets the UDP frontends of the chains that were replaced. These frontends may have stale conntrack
     /// entries, even if no watch event ever arrives for their Services.
     pub(crate) fn take_removed_frontends(&mut self) -> Vec<FrontendAddress> {
-        self.families.iter_mut().flat_map(|tables| std::mem::take(&mut tables.found_fronts)).collect()
+        self.families.iter_mut().flat_map(|tables| std::mem::take(&mut tables.found_frontends)).collect()
     }
 
     /// Writes the chains that changed. If iptables rejects a rule of a Service, that Service is left out and reported.
@@ -311,7 +311,7 @@ mod tests {
             family: Family::V4,
             written: parse("*nat\n:KUBE-SERVICES - [0:0]\nCOMMIT\n"),
             unreadable: BTreeMap::new(),
-            found_fronts: BTreeSet::new(),
+            found_frontends: BTreeSet::new(),
             has_seen_canary: false,
         };
         for is_deleted in [false, true] {

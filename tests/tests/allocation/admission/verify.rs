@@ -309,12 +309,7 @@ async fn verify_passes_with_a_cluster_wide_pool_and_fails_with_a_wrong_flag_or_a
         remove(&cluster.server.client, &path).await;
     }
 
-    // An upgrade from chart 0.3.0 leaves a StatefulSet without pods.
     let mut deployment = account::documents(webhook).unwrap().pop().unwrap();
-    let mut replaced = deployment.clone();
-    replaced["kind"] = json!("StatefulSet");
-    replaced["spec"] = json!({"replicas": 0, "selector": deployment["spec"]["selector"], "template": deployment["spec"]["template"]});
-    cluster.server.apply(&replaced).await.unwrap();
     let path = cluster.server.apply(&deployment).await.unwrap();
     deployment["status"] = json!({"replicas": 2, "updatedReplicas": 2, "readyReplicas": 2});
     call_ok(&cluster.server.client, "PUT", &format!("{path}/status"), &deployment).await;

@@ -97,7 +97,7 @@ impl Collector for Source {
             measured.unprotected_nodes(),
         )?;
         encode_services_down(&mut encoder, &measured.services_down())?;
-        encode_oddities(&mut encoder, &measured.anomalies())
+        encode_anomalies(&mut encoder, &measured.anomalies())
     }
 }
 
@@ -152,7 +152,7 @@ fn encode_caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Res
 }
 
 #[allow(clippy::cast_possible_wrap)] // cache sizes are far below `i64::MAX`
-fn encode_oddities(encoder: &mut DescriptorEncoder<'_>, found: &Anomalies) -> fmt::Result {
+fn encode_anomalies(encoder: &mut DescriptorEncoder<'_>, found: &Anomalies) -> fmt::Result {
     let by_reason: Family<ReasonLabel, Gauge> = Family::default();
     for (reason, pods) in LeftOut::OF_SLICES.into_iter().zip(found.left_out) {
         by_reason.get_or_create(&ReasonLabel { reason: StaticValue(reason.name()) }).set(pods as i64);
