@@ -78,7 +78,7 @@ fn load(c: &mut Criterion) {
     ] {
         group.throughput(Throughput::Elements(count));
         group.bench_function(BenchmarkId::new(format!("{shape}/start"), count), |b| {
-            b.iter(|| start(&objects))
+            b.iter(|| start(&objects));
         });
         group.bench_function(BenchmarkId::new(format!("{shape}/report"), count), |b| {
             b.iter(|| report(&objects, &ReportOptions::default()));

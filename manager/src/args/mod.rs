@@ -64,6 +64,7 @@ pub struct Cli {
 
 /// What the binary can do.
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has only one")]
 pub enum Command {
     /// Find problems with Services in manifests, a dump or a cluster. Exits with 0 if there are none, 1 if there are, and 2 if
     /// it could not check.
@@ -127,7 +128,7 @@ impl Command {
         let mut command = Self::from_arg_matches(matches)?;
         match &mut command {
             Self::Logs(args) => {
-                args.choose_source(!is_default("files")).and_then(|()| args.check_conflicts())?
+                args.choose_source(!is_default("files")).and_then(|()| args.check_conflicts())?;
             }
             // Otherwise a forgotten shadow process would answer the probes of the active controllers' static pod.
             Self::Run(args) if args.shadow && is_default("secure_port") => args.serving.secure_port = 0,

@@ -246,6 +246,7 @@ fn rate(text: &str) -> Result<f64, String> {
 /// Flags for leader election.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Leader election")]
+#[allow(clippy::struct_field_names, reason = "the fields name the flags")]
 pub struct LeaseArgs {
     /// Run the controllers only while holding the Lease.
     #[arg(long, env = "SCM_LEADER_ELECT", value_name = "BOOL", default_value_t = true, action = ArgAction::Set,

@@ -69,21 +69,17 @@ pub(super) fn build_set(
     let mut set = ControllerSet::new(settings);
     set.endpoint_options = features.endpoints.options();
     set.ledger = Some(ledger).filter(|ledger| !ledger.controllers.is_empty());
-    set.load_balancer = selection.enables(Controller::LoadBalancer).then(|| {
-        let mut settings = load_balancer::Settings::default();
-        settings.class = features.load_balancer.class();
-        settings.metallb_namespace = features.load_balancer.metallb_namespace();
-        settings.metrics = load_balancer::LoadBalancerMetrics::register(registry);
-        settings
+    set.load_balancer = selection.enables(Controller::LoadBalancer).then(|| load_balancer::Settings {
+        class: features.load_balancer.class(),
+        metallb_namespace: features.load_balancer.metallb_namespace(),
+        metrics: load_balancer::LoadBalancerMetrics::register(registry),
     });
     set.health = selection.enables(Controller::EndpointHealth).then(|| {
-        let mut settings = health::Settings::default();
-        settings.cidrs = features.health_check_cidrs();
-        if settings.cidrs.is_empty() {
+        let cidrs = features.health_check_cidrs();
+        if cidrs.is_empty() {
             tracing::warn!("--health-check-cidrs is empty, so endpoint-health-controller probes no address");
         }
-        settings.metrics = health::HealthMetrics::register(registry);
-        settings
+        health::Settings { cidrs, metrics: health::HealthMetrics::register(registry) }
     });
     set
 }

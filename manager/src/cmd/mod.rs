@@ -186,7 +186,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, CommandError> {
     }
     match command {
         Command::Check(args) => return Ok(check::run(&args).await?),
-        Command::Probe(args) => return Ok(probe::run(&args).await?),
+        Command::Probe(args) => return Ok(Box::pin(probe::run(&args)).await?),
         Command::Verify(args) => return Ok(verify::run(&args).await?),
         Command::Lab(args) => lab::run(args).await?,
         Command::Run(args) => run::run(args).await?,

@@ -123,11 +123,13 @@ impl Run<'_> {
         is_only_input: bool,
     ) -> Result<CheckReport, CheckError> {
         let args = self.args;
-        let mut scope = Scope::default();
-        scope.namespace = self.namespace().map(ToOwned::to_owned);
-        scope.selector.clone_from(&args.selector);
-        scope.ignore.clone_from(&args.ignore);
-        scope.advice = args.advice;
+        let mut scope = Scope {
+            namespace: self.namespace().map(ToOwned::to_owned),
+            selector: args.selector.clone(),
+            ignore: args.ignore.clone(),
+            advice: args.advice,
+            ..Scope::default()
+        };
         if let Some(client) = &self.client {
             add_cluster(args, client, namespace, &mut input, &mut scope).await?;
         }

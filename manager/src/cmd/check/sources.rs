@@ -173,10 +173,8 @@ impl<'a> Sources<'a> {
         };
         let is_excluded_or_used = |path: &Path| is_excluded(&args.exclude, path) || is_in(&used, path);
         let is_rendered = |path: &Path| is_in(&folders, path);
-        let mut options = Options::default();
-        options.is_excluded = &is_excluded_or_used;
-        options.is_rendered = &is_rendered;
-        options.keep_going = true;
+        let options =
+            Options { is_excluded: &is_excluded_or_used, is_rendered: &is_rendered, keep_going: true };
 
         let mut input = self.new_input();
         let mut unlisted = BTreeSet::new();

@@ -90,15 +90,21 @@ pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
         return Err(ExplainError::NotFound { what: format!("Service {namespace}/{name}"), near }.into());
     };
 
-    let mut options = Options::default();
-    (options.nodes, options.ports) = (args.node.clone(), args.port.clone());
-    (options.host_network, options.in_cluster_only) = (args.host_network, args.in_cluster_only);
+    let options = Options {
+        nodes: args.node.clone(),
+        ports: args.port.clone(),
+        host_network: args.host_network,
+        in_cluster_only: args.in_cluster_only,
+    };
     let plan = Plan::new(&objects, &options)?;
-    let mut template = Template::default();
-    template.name = format!("service-probe-{:08x}", uuid::Uuid::new_v4().as_fields().0);
-    (template.namespace, template.image) = (namespace.to_owned(), args.image.clone());
-    template.deadline = args.timeout + DEADLINE_MARGIN;
-    template.user_is_assigned = objects::assigns_user_ids(&client, namespace).await;
+    let template = Template {
+        name: format!("service-probe-{:08x}", uuid::Uuid::new_v4().as_fields().0),
+        namespace: namespace.to_owned(),
+        image: args.image.clone(),
+        deadline: args.timeout + DEADLINE_MARGIN,
+        user_is_assigned: objects::assigns_user_ids(&client, namespace).await,
+        omits_resources: false,
+    };
     if args.dry_run {
         to_stdout(&dry_run(args, &plan, &template))?;
         return Ok(true);

@@ -26,16 +26,15 @@ pub(super) async fn load(
     else {
         return Ok(None);
     };
-    let mut objects = Objects::default();
-    objects.service = service;
-    objects.slices = slices(client, namespace, name).await?;
-    objects.nodes = none_if_forbidden(read(client, Query::list(Kind::Node.path(None))).await)?;
-    if let (None, Some(selector)) = (&objects.nodes, selector) {
-        let pods =
+    let slices = slices(client, namespace, name).await?;
+    let nodes = none_if_forbidden(read(client, Query::list(Kind::Node.path(None))).await)?;
+    let mut pods = Vec::new();
+    if let (None, Some(selector)) = (&nodes, selector) {
+        let selected =
             Query::list(Kind::Pod.path(Some(namespace))).selected("labelSelector", &selector).first(MAX_PODS);
-        objects.pods = none_if_forbidden(read(client, pods).await)?.unwrap_or_default();
+        pods = none_if_forbidden(read(client, selected).await)?.unwrap_or_default();
     }
-    Ok(Some(objects))
+    Ok(Some(Objects { service, slices, nodes, pods }))
 }
 
 pub(super) async fn slices(
