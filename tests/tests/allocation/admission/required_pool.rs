@@ -87,9 +87,12 @@ async fn requests_that_allocate_wait_for_the_pool(client: &Client) {
         assert_rejected(&post("shop", "web", None, json!({})).await, &["Namespace's", cause]);
         assert_rejected(&post("default", "web", Some(pool), json!({})).await, &["Service's", cause]);
         for spec in [json!({"type": "NodePort"}), json!({"ipFamilyPolicy": "PreferDualStack"})] {
-            assert_rejected(&send(client, "PATCH", &old, &json!({"spec": spec})).await, &[cause]);
+            for path in [&format!("{old}?dryRun=All"), &old] {
+                assert_rejected(&send(client, "PATCH", path, &json!({"spec": spec})).await, &[cause]);
+            }
         }
         let allocates_nothing = json!({"metadata": {"labels": {"round": pool.len().to_string()}}, "spec": {"ports": [{"port": 81 + pool.len()}]}});
+        call_ok(client, "PATCH", &format!("{old}?dryRun=All"), &allocates_nothing).await;
         call_ok(client, "PATCH", &old, &allocates_nothing).await;
     }
     assert_eq!(post("shop", "headless", Some(""), json!({"clusterIP": "None"})).await.code, 201);

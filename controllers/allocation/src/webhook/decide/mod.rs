@@ -165,15 +165,13 @@ impl Input<'_> {
     }
 
     fn validate(&self) -> Decision {
-        // In a dry run, the API server has filled in placeholders, which may break any rule. The mutating stage has checked the rest.
-        let mut decision = Decision::default();
-        if !self.change.dry_run {
-            let required = self.check_required_pool();
-            if required.rejects() {
-                return required;
-            }
-            decision = self.check(&self.requested());
+        let required = self.check_required_pool();
+        if required.rejects() {
+            return required;
         }
+        // In a dry run, the API server has filled in placeholders, which may break any rule. The mutating stage has checked the rest.
+        let mut decision =
+            if self.change.dry_run { Decision::default() } else { self.check(&self.requested()) };
         if let Verdict::Reject(message) = &mut decision.verdict {
             message.push_str(RETRY_ADVICE);
         } else {
