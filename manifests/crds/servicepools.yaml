@@ -38,7 +38,7 @@ spec:
             properties:
               addresses:
                 description: >-
-                  CIDRs within the cluster's ServiceCIDRs. A CIDR's first and last address are
+                  CIDRs, limited to the cluster's ranges. A CIDR's first and last address are
                   allocated too, unless the ServiceCIDR reserves them.
                 items:
                   maxLength: 64
@@ -144,7 +144,7 @@ spec:
                     type: object
                 type: object
               nodePorts:
-                description: Port ranges within the cluster's node port range.
+                description: Port ranges, limited to the cluster's node port range.
                 items:
                   description: An inclusive range of ports.
                   properties:

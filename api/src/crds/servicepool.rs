@@ -120,7 +120,7 @@ pub struct ServicePoolSpec {
     #[serde(default)]
     #[schemars(range(min = i32::MIN, max = i32::MAX))]
     pub priority: i32,
-    /// CIDRs within the cluster's ServiceCIDRs. A CIDR's first and last address are allocated too, unless the ServiceCIDR reserves them.
+    /// CIDRs, limited to the cluster's ranges. A CIDR's first and last address are allocated too, unless the ServiceCIDR reserves them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 64)))]
     // Kubernetes 1.30 has no `cidr()` in CEL. So this rule checks only the syntax of an IPv6 CIDR, and the Ready condition reports any
@@ -136,7 +136,7 @@ pub struct ServicePoolSpec {
         "must be CIDRs without bits beyond their prefix length"
     ))]
     pub addresses: Vec<String>,
-    /// Port ranges within the cluster's node port range.
+    /// Port ranges, limited to the cluster's node port range.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub node_ports: Vec<PortSpan>,
