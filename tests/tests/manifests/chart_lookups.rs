@@ -82,7 +82,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
     let upgrade = |values: &str| {
         format!(
             "helm upgrade --install test $CHART --skip-crds --no-hooks --namespace kube-system \
-             --set controllers.enabled=true,webhook.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16{values}"
+             --set controllers.enabled=true,webhook.enabled=false,proxy.initSysctls=false,proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16{values}"
         )
     };
     let dry_run = |values: &str| format!("{} --dry-run=server", upgrade(values));

@@ -206,8 +206,10 @@ async fn run(batch: u64, seeds: &[u64]) {
             applied.push(edit);
         }
         marker.wait(&cluster.servers).await;
-        // Upstream may sync a Service again a second after a write, and would then see the next step's deletion.
-        sleep(REPAIR_DELAY).await;
+        cluster.settle().await;
+        // Upstream may sync a Service again a second after its last write, and retries that if its cache is stale. Such a sync must not see
+        // the next step's deletion.
+        sleep(REPAIR_DELAY * 4).await;
         let (began, mut sides) = (Instant::now(), cluster.settle().await);
         while began.elapsed() < PATIENCE && !cluster.faults(&sides).is_empty() {
             sides = cluster.settle().await;

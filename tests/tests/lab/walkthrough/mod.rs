@@ -162,7 +162,8 @@ hello-np   NodePort   {ip}            <none>        80:30080/TCP   {age}
 ",
         )
         .await;
-    let taken = "The Service \"hello-np2\" is invalid: spec.ports[0].nodePort: Invalid value: 30080: provided port is \
+    let taken = "Warning: node port 30080 is already used by Service demo/hello-np\n\
+                 The Service \"hello-np2\" is invalid: spec.ports[0].nodePort: Invalid value: 30080: provided port is \
                  already allocated";
     session.assert_fails(apply, &with_node_port("hello-np2", 30080), taken).await;
     let outside = "The Service \"hello-np3\" is invalid: spec.ports[0].nodePort: Invalid value: 20080: provided port is \
