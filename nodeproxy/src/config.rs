@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::IpNet;
 use service_api::address::Family;
 
+pub use crate::mode::Mode;
 use crate::track::NodeInfo;
 
 /// The back end that programs the kernel.
@@ -25,20 +26,6 @@ impl Backend {
             Self::Iptables => "iptables",
         }
     }
-}
-
-/// The mode of kube-proxy whose behaviour the rules reproduce. Traffic that works in a mode of kube-proxy must also work
-/// in the same mode of this proxy.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Mode {
-    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs and the unallocated addresses of the ServiceCIDRs.
-    #[default]
-    Nftables,
-    /// Blocks only ports that belong to a Service.
-    Iptables,
-    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs. A `Local` traffic policy applies to all clients,
-    /// but if the Service has no endpoint on this node, its traffic goes to the endpoints of other nodes.
-    Ipvs,
 }
 
 /// How the proxy recognizes traffic from this node's pods.

@@ -15,6 +15,7 @@
 
 mod addresses;
 pub mod agent;
+mod boolean_sysctl;
 pub mod config;
 pub mod config_file;
 pub mod conntrack;
@@ -25,6 +26,7 @@ pub mod health;
 pub mod iptables;
 mod metrics;
 pub mod migrate;
+mod mode;
 pub mod names;
 pub mod nft;
 pub mod objects;

@@ -1,20 +1,7 @@
 //! Tells a client who has a value that it requests. kube-apiserver only says that the value is allocated.
 
 use super::Value;
-use crate::live::AllocationTracker;
 use crate::service_key::ServiceKey;
-
-impl AllocationTracker {
-    /// The Services that have the value. For a node port, the parent of its NodePort counts too.
-    pub fn holders_of(&self, value: Value) -> Vec<ServiceKey> {
-        match value {
-            Value::Address(address) => self.services_with(address).to_vec(),
-            Value::Port(port) => {
-                self.ledger.ports.holders(port).iter().map(|holder| holder.owner.clone()).collect()
-            }
-        }
-    }
-}
 
 /// The warning for a request in `namespace` whose value is taken. `holder` is `None` if no Service has the value.
 ///

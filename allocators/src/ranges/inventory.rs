@@ -12,8 +12,8 @@ use service_api::service::spec_of;
 
 use super::output::Namespaced;
 use super::{
-    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, Report,
-    ReportOptions, TruncatedList, overlap, preview,
+    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
+    Report, ReportOptions, TruncatedList, overlap,
 };
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
@@ -116,8 +116,8 @@ impl<'a> Inventory<'a> {
         self.truncated_list(Pools::new(&self.objects.pools).reserved_ports(now))
     }
 
-    /// Builds the report.
-    pub fn report(&self) -> Report {
+    /// Builds the report around these previews.
+    pub(super) fn report_with(&self, previews: Vec<RangePreview>) -> Report {
         let port_ranges = self.allocations.ports.named_ranges();
         Report {
             service_cidrs: self.cidrs.iter().map(|cidr| self.cidr_report(cidr)).collect(),
@@ -127,7 +127,7 @@ impl<'a> Inventory<'a> {
             pools: self.pool_reports(),
             outside: self
                 .truncated_list(self.objects.services.iter().flat_map(|service| self.out_of_range(service))),
-            previews: preview::previews(self),
+            previews,
             notes: self.notes(),
         }
     }

@@ -73,6 +73,13 @@ impl Default for ReportOptions {
     }
 }
 
+impl Inventory<'_> {
+    /// Builds the report.
+    pub fn report(&self) -> Report {
+        self.report_with(preview::previews(self))
+    }
+}
+
 /// Builds the report for a cluster. Use an [`Inventory`] to count the ports that NodePorts set aside, too.
 pub fn report(objects: &Objects, options: &ReportOptions) -> Report {
     Inventory::new(objects, &[], options).report()

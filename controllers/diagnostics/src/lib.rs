@@ -9,6 +9,7 @@
 pub mod check;
 pub mod explain;
 pub mod input;
+pub mod installed;
 pub mod probe;
 pub mod simulate;
 pub mod words;

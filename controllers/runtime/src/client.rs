@@ -246,8 +246,8 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::clock;
     use crate::leadership::{Moment, NotLeading};
-    use crate::report::clock;
 
     fn update() -> Write {
         Write {

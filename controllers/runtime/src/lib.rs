@@ -9,8 +9,10 @@
 
 pub mod cache;
 pub mod client;
+pub mod clock;
 pub mod controller;
 pub mod index;
+pub mod last_logged;
 pub mod lease;
 pub mod readiness;
 pub mod reconcile;

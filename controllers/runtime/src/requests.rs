@@ -19,9 +19,9 @@ use service_client::status::{retry_after, wait_after_server_error};
 use tokio::time::{Instant, timeout};
 
 use crate::api::{RequestError, RequestResult};
+use crate::clock;
+use crate::last_logged::LastLogged;
 use crate::leadership::{Leadership, NotLeading};
-use crate::report::clock;
-use crate::report::metrics::LastLogged;
 
 /// The header that names the trace and the span of a request (W3C Trace Context).
 const TRACEPARENT: &str = "traceparent";

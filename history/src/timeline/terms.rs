@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use service_api::log_messages::LAB_SERVING;
+use service_controllers_runtime::clock::ReconcileId;
 use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::report::clock::ReconcileId;
 use service_controllers_runtime::report::format::{
     INTERRUPTED, LEADING, LISTENING, SLICES_CHANGED, STARTED, WATCHING, WROTE_SLICES, parse_versions,
 };

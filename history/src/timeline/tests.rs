@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use rstest::rstest;
-use service_controllers_runtime::report::clock::ReconcileIds;
+use service_controllers_runtime::clock::ReconcileIds;
 use service_controllers_runtime::report::format::{
     KEEPING_ENDPOINTS, MISSING_ENDPOINTS, PORT_SUSPICION_ENDED, PORT_UNDECLARED, SLICE_REMOVED,
     SLICES_CHANGED, SLICES_CURRENT, STALE_ENDPOINTS, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,

@@ -62,6 +62,9 @@ pub struct Cli {
     pub command: Command,
 }
 
+/// The default port of `run`. It differs from kube-controller-manager's, because that program exits if its port is taken.
+const DEFAULT_SECURE_PORT: u16 = 10270;
+
 /// What the binary can do.
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has only one")]

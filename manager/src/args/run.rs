@@ -8,7 +8,8 @@ use service_telemetry::args::OpenPath;
 
 use super::upstream::UpstreamArgs;
 use super::{
-    ClusterArgs, ConnectionArgs, ControllersArg, FeatureArgs, GoDuration, LoggingArgs, OutputFormat,
+    ClusterArgs, ConnectionArgs, ControllersArg, DEFAULT_SECURE_PORT, FeatureArgs, GoDuration, LoggingArgs,
+    OutputFormat,
 };
 
 /// Flags of `run`.
@@ -99,9 +100,6 @@ pub struct DiffArgs {
     #[command(flatten)]
     pub(crate) features: FeatureArgs,
 }
-
-/// The default port of `run`. It differs from kube-controller-manager's, because that program exits if its port is taken.
-pub(super) const DEFAULT_SECURE_PORT: u16 = 10270;
 
 /// The HTTPS port for metrics, health checks and the web UI.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]

@@ -6,7 +6,7 @@ use std::{ffi::OsString, str::FromStr};
 use clap::{Arg, ArgAction, Args, Command, error::ErrorKind};
 use service_controllers_runtime::controller::Controller;
 
-use super::{ControllerSelection, controllers::ENDPOINT_CONTROLLERS, run::DEFAULT_SECURE_PORT};
+use super::{ControllerSelection, DEFAULT_SECURE_PORT, controllers::ENDPOINT_CONTROLLERS};
 
 /// The flags that must not be copied. A copied `--controllers` would disable the very controllers that this program should take over. The
 /// other flags would make both programs use the same port and Lease.

@@ -16,12 +16,12 @@ use super::{
     tool::Tool,
 };
 use crate::{
+    boolean_sysctl::BooleanSysctl,
     conntrack::FrontendAddress,
     endpoint::ServiceKey,
     names::{CANARY, IPVS_CANARY},
     nft::run::RunError,
     sync::{PlanInputs, Report},
-    sysctl::BooleanSysctl,
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

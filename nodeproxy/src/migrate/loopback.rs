@@ -7,6 +7,7 @@ use service_api::address::Family;
 
 use super::netlink::has_chain;
 use crate::{
+    boolean_sysctl::BooleanSysctl,
     names,
     nft::{
         netlink::Netlink,
@@ -15,7 +16,6 @@ use crate::{
     },
     plan::loopback_guard_chain,
     scheduler::Scheduler,
-    sysctl::BooleanSysctl,
 };
 
 const TABLE: &str = "loopback-guard";

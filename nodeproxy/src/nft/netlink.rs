@@ -21,8 +21,8 @@ use super::{
     },
 };
 use crate::{
+    boolean_sysctl::BooleanSysctl,
     names::{self, Name},
-    sysctl::BooleanSysctl,
 };
 
 /// `NLM_F_DUMP`.

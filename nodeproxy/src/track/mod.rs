@@ -24,8 +24,8 @@ pub(crate) use slice::EndpointInfo;
 pub use slice::SliceInfo;
 
 use crate::{
-    config::Mode,
     endpoint::ServiceKey,
+    mode::Mode,
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
     scheduler::Scheduler,
 };

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
-use service_controllers_runtime::report::clock::{ReconcileId, Times, WRITES};
+use service_controllers_runtime::clock::{ReconcileId, Times, WRITES};
 use service_controllers_runtime::report::reconcile::{Listener, Report, Written};
 
 use super::{Spans, TracingConfig};

@@ -64,10 +64,13 @@ pub(super) fn restrict(
 
 /// An apply is asked to retry, which turns it into an update. Any other duplicate gets the 409 that the API server would return.
 pub(super) fn rejection(change: &Change) -> Decision {
-    let (verdict, rule) = if change.is_apply {
-        (Verdict::Superseded, "Superseded")
+    let (verdict, reason) = if change.is_apply {
+        (Verdict::Superseded, Reason { value: None, pool: None, rule: "Superseded" })
     } else {
-        (Verdict::AlreadyExists(change.key.name().to_owned()), "AlreadyExists")
+        (
+            Verdict::AlreadyExists(change.key.name().to_owned()),
+            Reason { value: None, pool: None, rule: "AlreadyExists" },
+        )
     };
-    Decision { verdict, reasons: vec![Reason { value: None, pool: None, rule }], ..Decision::default() }
+    Decision { verdict, reasons: vec![reason], ..Decision::default() }
 }

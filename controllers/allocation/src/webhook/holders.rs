@@ -41,12 +41,12 @@ pub(super) async fn warn(
         decision.warnings.push(taken_warning(*value, change.key.namespace(), service));
         // The request will fail, so the log must not say that it allocated anything.
         decision.descriptions.clear();
-        let rule = if matches!(value, Value::Port(_)) {
-            "PortAlreadyAllocated"
-        } else {
-            "ClusterIPAlreadyAllocated"
-        };
-        decision.reasons.push(Reason { value: Some(*value), pool: None, rule });
+        decision.reasons.push(match value {
+            Value::Address(_) => {
+                Reason { value: Some(*value), pool: None, rule: "ClusterIPAlreadyAllocated" }
+            }
+            Value::Port(_) => Reason { value: Some(*value), pool: None, rule: "PortAlreadyAllocated" },
+        });
     }
 }
 

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::code::Code;
 use super::fix::Fix;
-use super::report::Severity;
+use super::severity::Severity;
 
 /// Something wrong with an object, or worth knowing about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]

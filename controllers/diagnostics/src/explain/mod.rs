@@ -38,8 +38,9 @@ pub mod range;
 pub mod reason;
 pub(crate) mod related;
 pub mod report;
-pub mod required_pool;
+mod required_pool;
 mod service;
+mod severity;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,7 @@ pub use kind::Kind;
 pub use others::{pod, slice};
 pub use range::range;
 pub use reason::Reason;
+pub use related::Enforcer;
 pub(crate) use service::diagnose;
 pub use service::{service, services};
 pub use snapshot::{Snapshot, Subject};

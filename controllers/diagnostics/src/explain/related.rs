@@ -15,7 +15,6 @@ use super::finding::Finding;
 use super::operators::Operators;
 use super::pools::PoolObjects;
 use super::profile::{ConfigMaps, Profile};
-use super::required_pool::{Enforcer, NamespaceRequirement};
 use crate::cache::NamedPort;
 use crate::objects::IntOrText;
 use crate::text::{Labels, Text};
@@ -194,7 +193,7 @@ pub(crate) struct Related {
     pub(crate) self_labeling: HashSet<(String, String)>,
     /// The API server's `--service-node-port-range`, if the user gave it.
     pub(crate) node_ports: Option<NodePortRange>,
-    pub(crate) installed_range: crate::input::installed::InstalledRange,
+    pub(crate) installed_range: crate::installed::InstalledRange,
     /// Related kinds that could not be listed, and why.
     pub(crate) unreadable: Vec<(&'static str, String)>,
     /// Whether a manifest defines a ServicePool or a NodePortRange.
@@ -287,4 +286,25 @@ impl Related {
 /// Whether `selector` matches `labels`.
 pub(crate) fn selects(selector: &Selector, labels: &Labels) -> bool {
     selector.requirements.iter().all(|term| term.holds(labels.get(&term.key).map(|value| &**value)))
+}
+
+/// What enforces the annotation `require-pool` in a cluster.
+#[derive(Debug)]
+pub enum Enforcer {
+    /// The cluster has no webhook, or one that is too old.
+    Nothing,
+    /// The lab enforces it itself.
+    Lab,
+    /// The webhook, which exempts its own namespace.
+    Webhook {
+        /// That namespace.
+        namespace: String,
+    },
+}
+
+/// The annotation `require-pool` of a Namespace.
+#[derive(Debug)]
+pub(crate) struct NamespaceRequirement {
+    pub(crate) pool: String,
+    pub(crate) is_from_file: bool,
 }

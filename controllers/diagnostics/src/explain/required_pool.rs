@@ -6,29 +6,8 @@ use service_allocators::pools::{Pools, REQUIRE_POOL, UnmetRequirement, is_system
 
 use super::code::Code;
 use super::finding::Finding;
-use super::related::Key;
+use super::related::{Enforcer, Key};
 use super::{Kind, Snapshot};
-
-/// What enforces the annotation in a cluster.
-#[derive(Debug)]
-pub enum Enforcer {
-    /// The cluster has no webhook, or one that is too old.
-    Nothing,
-    /// The lab enforces it itself.
-    Lab,
-    /// The webhook, which exempts its own namespace.
-    Webhook {
-        /// That namespace.
-        namespace: String,
-    },
-}
-
-/// The annotation of a Namespace.
-#[derive(Debug)]
-pub(crate) struct NamespaceRequirement {
-    pub(crate) pool: String,
-    pub(crate) is_from_file: bool,
-}
 
 impl Snapshot {
     /// Records what enforces the annotation. Until then, it is assumed to be enforced.

@@ -5,9 +5,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod apply;
-mod arriving_pools;
 mod custom;
-pub mod installed;
 mod layout;
 mod references;
 mod related;

@@ -13,8 +13,8 @@ use super::{Input, Object, layout, references, strict, template};
 use crate::explain::code::Code;
 use crate::explain::pools::{PoolObjects, has_variable};
 use crate::explain::profile::{Settings, injection};
+use crate::explain::related::NamespaceRequirement;
 use crate::explain::related::ObjectId;
-use crate::explain::required_pool::NamespaceRequirement;
 use crate::objects::MetaWire;
 
 impl Input {

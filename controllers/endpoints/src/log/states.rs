@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use service_client::text::Text;
 use service_controllers_runtime::cache::{Endpoint, Service, Slice};
+use service_controllers_runtime::clock::ReconcileId;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::enabled_of;
-use service_controllers_runtime::report::clock::ReconcileId;
 use service_controllers_runtime::report::format::{
     KEEPING_ENDPOINTS, NO_READY_ENDPOINT, STARTED, STATE_CHANGED, STOPPED_KEEPING, ServiceState, Verdict,
     WATCHING, WITHOUT_NODES, event, print_newest, print_readiness,

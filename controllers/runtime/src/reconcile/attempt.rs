@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::pacing::WriteHistory;
 use super::schedule::Work;
+use crate::clock::{ReconcileClock, ReconcileId, Times, WRITES};
 use crate::controller::Key;
-use crate::report::clock::{ReconcileClock, ReconcileId, Times, WRITES};
 use crate::report::delay::Delay;
 use crate::report::events::{ObjectEvent, Reporter};
 use crate::report::failures::Subject;

@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use super::limiter::{Limiter, Priority, Ticket};
 use super::pacing::{Urgency, WriteHistory};
+use crate::clock::Times;
 use crate::controller::Key;
-use crate::report::clock::Times;
 use crate::report::delay::Delay;
 use crate::report::trigger::{Event, Trigger};
 

@@ -3,11 +3,11 @@
 use std::collections::{BTreeSet, btree_set};
 use std::time::Duration;
 
-use super::clock::ReconcileId;
 use super::format::{Entry, MORE_ENDPOINTS, SLICE_DELETED, Verdict, print_entries};
 use super::lines::{Named, line_of};
 use super::trigger::Trigger;
 use crate::cache::Endpoint;
+use crate::clock::ReconcileId;
 use crate::controller::{Controller, Key};
 use crate::text::Text;
 

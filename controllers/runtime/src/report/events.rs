@@ -12,13 +12,13 @@ use service_client::cause::Cause;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::clock::ReconcileId;
 use super::failures::Subject;
 use super::lines::line_of;
 use super::log::{Failure, FailureLog, RequestDetails};
 pub use super::object_event::ObjectEvent;
 use crate::api::{RequestError, Verb, Write};
 use crate::client::KubeApi;
+use crate::clock::ReconcileId;
 use crate::controller::Controller;
 use crate::keys;
 use crate::text::Text;

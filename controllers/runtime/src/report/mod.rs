@@ -1,6 +1,5 @@
 //! The log, Events and metrics of the controllers.
 
-pub mod clock;
 pub(crate) mod delay;
 mod endpoints;
 pub mod events;

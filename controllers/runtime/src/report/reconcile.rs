@@ -9,7 +9,6 @@ use std::sync::Arc;
 use service_client::watch::cache::ObjectName;
 use tokio::time::Instant;
 
-use super::clock::{ReconcileClock, ReconcileId, ReconcileIds, Times};
 pub use super::delay::Delay;
 pub use super::endpoints::EndpointChanges;
 use super::endpoints::{log_more, milliseconds};
@@ -19,6 +18,7 @@ use super::metrics::Planned;
 use super::trigger::Trigger;
 use super::words;
 pub use super::written::Written;
+use crate::clock::{ReconcileClock, ReconcileId, ReconcileIds, Times};
 use crate::controller::Controller;
 
 /// What a reconcile decided.

@@ -3,7 +3,7 @@
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use kube::Client;
 use service_client::source::{self, Query};
-use service_controllers_diagnostics::explain::required_pool::Enforcer;
+use service_controllers_diagnostics::explain::Enforcer;
 use service_controllers_diagnostics::input::Input;
 
 use crate::objects::Item;

@@ -12,7 +12,8 @@ use kube::Client;
 use parking_lot::Mutex;
 use service_client::source::{self, Query};
 use service_controllers_diagnostics::explain::{Kind, Snapshot, Subject, pools, range};
-use service_controllers_diagnostics::input::{Input, Object, installed};
+use service_controllers_diagnostics::input::{Input, Object};
+use service_controllers_diagnostics::installed;
 
 use crate::objects::Item;
 use crate::objects::dump::{self, DumpError, Summary};

@@ -12,8 +12,8 @@ use service_allocators::ranges::Objects;
 use service_api::crds::{self, NodePort, NodePortRange, ServicePool};
 use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch, printable};
 use service_controllers_diagnostics::explain::pools::{self, PoolObjects};
-use service_controllers_diagnostics::input::installed::{InstalledRange, assumed_range};
 use service_controllers_diagnostics::input::misspelled_custom_kind;
+use service_controllers_diagnostics::installed::{InstalledRange, assumed_range};
 
 use crate::cmd::explain::load::installed_range;
 use crate::objects::dump;

@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 use service_client::source::Query;
-use service_controllers_diagnostics::input::installed::flag_of;
+use service_controllers_diagnostics::installed::flag_of;
 use service_controllers_runtime::controller::Controller;
 
 use super::api::{Api, items, name_of, text};

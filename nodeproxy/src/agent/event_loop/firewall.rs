@@ -7,11 +7,11 @@ use service_api::address::Family;
 
 use super::Agent;
 use crate::{
+    boolean_sysctl::BooleanSysctl,
     config::{Backend, Mode},
     endpoint::ServiceKey,
     migrate::{self, FilterChain, FilterTable, Placement},
     names::TABLE,
-    sysctl::BooleanSysctl,
     track::ServiceInfo,
 };
 

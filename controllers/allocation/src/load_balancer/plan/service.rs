@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{
     ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, Labels, LoadBalancers, POOL_RECORDS, PoolKind,
@@ -174,7 +173,8 @@ fn external_ip_warning(
     service: &Service,
     address: IpAddr,
 ) -> Option<(&'static str, String)> {
-    let key = ServiceKey::new(service.namespace().unwrap_or_default(), service.name_any());
+    let [namespace, name] = [&service.metadata.namespace, &service.metadata.name].map(Option::as_deref);
+    let key = ServiceKey::new(namespace.unwrap_or_default(), name.unwrap_or_default());
     let other = allocator.external_users(address).find(|other| **other != key)?;
     let message = format!(
         "{address} is also in spec.externalIPs of Service {other}, so only one of the Services gets the traffic of a port that both \

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::CIDR;
 use crate::check::{Scope, check};
-use crate::explain::required_pool::Enforcer;
+use crate::explain::related::Enforcer;
 use crate::explain::{Kind, Settings, Snapshot, Subject};
 use crate::input::{Input, Object};
 

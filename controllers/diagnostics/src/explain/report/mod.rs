@@ -4,16 +4,15 @@
 //! may be added.
 
 pub mod others;
-mod severity;
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
-pub use self::severity::Severity;
 use super::finding::Finding;
 use super::reason::Reason;
+pub use super::severity::Severity;
 
 /// The version of the schema.
 pub const API_VERSION: &str = "explain.service-control-plane.io/v1";

@@ -19,7 +19,7 @@ use crate::explain::nodes::Node;
 use crate::explain::profile::Profile;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::Unknown;
-use crate::input::installed::assumed_range;
+use crate::installed::assumed_range;
 use crate::text::Text;
 
 /// The ServiceCIDR and the NodePortRange with this name stand for the API server's own ranges.

@@ -31,7 +31,7 @@ use queue::QueueMetrics;
 use sizes::{ReadQueue, Source};
 
 pub use queue::ReconcileGuard;
-pub use watches::{LastLogged, WatchMetrics};
+pub use watches::WatchMetrics;
 
 /// Gives the metrics access to the caches, which are read at each scrape.
 pub trait Measured: Send + Sync {

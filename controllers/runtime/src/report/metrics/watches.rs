@@ -1,39 +1,20 @@
 //! The metrics of the watches, by kind. They count lists, errors, restores of the API server from a backup, and lagging caches.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use service_client::watch::health::WatchHealth;
-use tokio::time::Instant;
 
 use super::labels::{StaticValue, WatchLabel};
+use crate::last_logged::LastLogged;
 use crate::objects::ObjectKind;
 
 /// If the API server is restored from a backup, each watch detects that separately. Detections within this time count as the same restore.
 const SAME_RESTORE: Duration = Duration::from_mins(1);
 /// How often a warning is logged while a cache keeps lagging behind the API server.
 const LAG_REMINDER: Duration = Duration::from_mins(5);
-
-/// Rate-limits a log message by remembering when it was last logged.
-#[derive(Clone, Debug, Default)]
-pub struct LastLogged(Arc<Mutex<Option<Instant>>>);
-
-impl LastLogged {
-    /// Whether the message is due, because it was not logged within the last `interval`. A due message is recorded as logged now.
-    #[must_use]
-    pub fn is_due(&self, interval: Duration) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.elapsed() >= interval);
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
-    }
-}
 
 /// The metrics of the watches.
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,7 @@
 
 use service_allocators::pools::Kind;
 use service_allocators::port::DEFAULT_RANGE;
-use service_controllers_diagnostics::input::installed;
+use service_controllers_diagnostics::installed;
 
 use super::allocation::allocation_failure;
 use super::components::call_webhook;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::pools::{Pools, Value};
 
-use super::apply::{Applied, admit_services};
+use super::{Applied, admit_services};
 use crate::explain::code::Code;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::{Kind, Snapshot};

@@ -1,5 +1,7 @@
 //! Applies a batch of manifests to a snapshot.
 
+mod arriving_pools;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -8,7 +10,6 @@ use serde::Deserialize as _;
 use service_allocators::{NodePortRange, pools};
 
 use super::admission::{ASSUMED_CIDRS, Admission, Rejection, needs_ipv6, rejection};
-use super::arriving_pools;
 use super::workload::{MAX_PODS, Workload, node, start_on_node};
 use crate::cache::{Pod, label};
 use crate::explain::absence::{Absent, adjust_severity};

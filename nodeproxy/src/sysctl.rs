@@ -3,11 +3,7 @@
 //! Only `/proc/sys` is written. The files for the machine-wide conntrack limits are writable only in the host's network namespace. So if
 //! the node itself runs in a container, the proxy cannot change these limits.
 
-mod boolean;
-
 use std::{fs, io, path::Path, time::Duration};
-
-pub(crate) use boolean::BooleanSysctl;
 
 /// The upper limit for the conntrack size that is computed from the number of CPUs. Only `conntrack_min` can exceed it.
 const SCALED_CONNTRACK_LIMIT: u64 = 1 << 20;
