@@ -42,7 +42,7 @@ extended=(
     controllers_survive_faults_without_excessive_requests
     a_pool_can_be_filled_completely_after_rolling_restarts_under_load
     idle_announcers_with_a_thousand_services_write_nothing
-    # This waits for upstream's delayed syncs after each step. Unit tests cover the same rule.
+    # This waits for upstream's delayed syncs after each step. A unit test covers the same rule.
     differential::zones::
     # This also runs without the idle time.
     no_reader_loses_a_ready_pod::case_2_then_idle

@@ -1,11 +1,13 @@
 //! Compares both programs while Nodes in zones come and go. The zones' shares of the CPU apply to the whole cluster, so all Services of a
 //! batch share its Nodes and its sequence of edits. After each step, these rules hold for the ready endpoints of each Service:
 //!
-//! * We list every pod that upstream lists.
-//! * We list no other pod, unless its Node has registered again since upstream removed the pod.
-//! * If both list the same pods and upstream gives them hints, so do we.
+//! * We list the same pods as upstream.
+//! * If upstream gives them hints, so do we.
+//!
+//! Upstream retries a sync that left a pod out, with a growing delay. It can then sync that Service at any later moment, so a Service that
+//! has lost a pod is replaced by a new one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -44,10 +46,9 @@ struct Cluster {
     servers: [ApiServer; 2],
     /// Whether each existing Node is ready.
     nodes: BTreeMap<&'static str, bool>,
-    services: Vec<String>,
+    /// The number of pods of each Service that is compared.
+    services: BTreeMap<String, usize>,
     pods: usize,
-    /// The pods that only we may list.
-    returned: BTreeSet<String>,
 }
 
 impl Cluster {
@@ -64,11 +65,11 @@ impl Cluster {
             self.add_pod(&name, node).await;
         }
         self.send("POST", &format!("{CORE}/services"), &service).await;
-        self.services.push(name);
     }
 
     async fn add_pod(&mut self, service: &str, node: &str) {
         self.pods += 1;
+        *self.services.entry(service.to_owned()).or_default() += 1;
         let (name, ip) =
             (format!("pod-{}", self.pods), format!("10.2.{}.{}", self.pods / 256, self.pods % 256));
         let pod = json!({"metadata": {"name": name, "labels": {"app": service}},
@@ -102,7 +103,7 @@ impl Cluster {
                 .await;
             }
             Edit::AddPods(node, first) => {
-                for service in self.services.clone().iter().skip(first).step_by(2) {
+                for service in self.services.clone().keys().skip(first).step_by(2) {
                     self.add_pod(service, node).await;
                 }
             }
@@ -130,29 +131,36 @@ impl Cluster {
         .await
     }
 
-    /// The pods that only we list, and that may stay so.
-    fn returned_pods(&self, [upstream, ours]: &[Published; 2]) -> BTreeSet<String> {
-        let only_ours = ours.iter().flat_map(|(service, pods)| {
-            pods.iter()
-                .filter(move |(pod, _)| upstream.get(service).is_none_or(|listed| !listed.contains_key(*pod)))
-        });
-        only_ours
-            .filter(|(pod, (node, _))| self.nodes.contains_key(node.as_str()) || self.returned.contains(*pod))
-            .map(|(pod, _)| pod.clone())
-            .collect()
+    /// Creates a Service with a few pods on the existing Nodes.
+    async fn add_random_service(&mut self, name: String, rng: &mut StdRng) {
+        let existing: Vec<_> = self.nodes.keys().copied().collect();
+        let nodes: Vec<_> =
+            (0..rng.random_range(2..10)).filter_map(|_| existing.choose(rng).copied()).collect();
+        self.add_service(name, rng.random_bool(0.85), &nodes).await;
+    }
+
+    /// Replaces the Services of which upstream has left a pod out.
+    async fn replace_retried_services(&mut self, upstream: &Published, rng: &mut StdRng) {
+        for (name, pods) in self.services.clone() {
+            if upstream.get(&name).map_or(0, BTreeMap::len) < pods {
+                self.services.remove(&name);
+                self.send("DELETE", &format!("{CORE}/services/{name}"), &Value::Null).await;
+                self.add_random_service(format!("{name}x"), rng).await;
+            }
+        }
     }
 
     fn faults(&self, sides: &[Published; 2]) -> Vec<String> {
-        let (returned, none) = (self.returned_pods(sides), BTreeMap::new());
+        let none = BTreeMap::new();
         let fault = |service: &String| {
             let [upstream, ours] = sides.each_ref().map(|side| side.get(service).unwrap_or(&none));
-            let has_same_pods = upstream.keys().eq(ours.keys().filter(|pod| !returned.contains(*pod)));
-            let lacks_hints = upstream.len() == ours.len()
-                && upstream.values().zip(ours.values()).any(|(upstream, ours)| upstream.1 && !ours.1);
+            let has_same_pods = upstream.keys().eq(ours.keys());
+            let lacks_hints =
+                upstream.values().zip(ours.values()).any(|(upstream, ours)| upstream.1 && !ours.1);
             (!has_same_pods || lacks_hints)
                 .then(|| format!("{service}: upstream lists {upstream:?}, and we list {ours:?}"))
         };
-        self.services.iter().filter_map(fault).collect()
+        self.services.keys().filter_map(fault).collect()
     }
 }
 
@@ -179,8 +187,7 @@ async fn published(server: &ApiServer) -> Published {
 async fn run(batch: u64, seeds: &[u64]) {
     let servers = on_both_sides(|_| server()).await;
     let mut marker = Marker::create(&servers).await;
-    let mut cluster =
-        Cluster { servers, nodes: BTreeMap::new(), services: Vec::new(), pods: 0, returned: BTreeSet::new() };
+    let mut cluster = Cluster { servers, nodes: BTreeMap::new(), services: BTreeMap::new(), pods: 0 };
     cluster.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": "zones"}})).await;
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let mut processes = [(0, Program::Upstream), (1, Program::Ours)]
@@ -193,10 +200,7 @@ async fn run(batch: u64, seeds: &[u64]) {
     marker.wait(&cluster.servers).await;
     cluster.add_service("even".to_owned(), true, first_nodes).await;
     for seed in seeds {
-        let mut rng = StdRng::seed_from_u64(*seed);
-        let nodes: Vec<_> =
-            (0..rng.random_range(2..10)).map(|_| *first_nodes.choose(&mut rng).unwrap()).collect();
-        cluster.add_service(format!("seed-{seed}"), rng.random_bool(0.85), &nodes).await;
+        cluster.add_random_service(format!("seed-{seed}"), &mut StdRng::seed_from_u64(*seed)).await;
     }
     let (mut rng, mut applied) = (StdRng::seed_from_u64(batch), Vec::new());
     for step in 0..=STEPS {
@@ -206,17 +210,16 @@ async fn run(batch: u64, seeds: &[u64]) {
             applied.push(edit);
         }
         marker.wait(&cluster.servers).await;
-        cluster.settle().await;
-        // Upstream may sync a Service again a second after its last write, and retries that if its cache is stale. Such a sync must not see
-        // the next step's deletion.
-        sleep(REPAIR_DELAY * 4).await;
         let (began, mut sides) = (Instant::now(), cluster.settle().await);
         while began.elapsed() < PATIENCE && !cluster.faults(&sides).is_empty() {
             sides = cluster.settle().await;
         }
         let faults = cluster.faults(&sides);
         assert!(faults.is_empty(), "batch {batch}, after {applied:?}:\n  {}", faults.join("\n  "));
-        cluster.returned = cluster.returned_pods(&sides);
+        cluster.replace_retried_services(&sides[0], &mut rng).await;
+        marker.wait(&cluster.servers).await;
+        // Upstream may sync a Service again a second after a write, and would then see the next step's deletion.
+        sleep(REPAIR_DELAY * 3).await;
     }
     for process in &mut processes {
         process.check_running().unwrap();
