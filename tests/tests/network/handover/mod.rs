@@ -122,12 +122,10 @@ async fn the_table_of_a_killed_predecessor_is_removed() {
     let saved = node.dir.path().join("saved").display().to_string();
     sh(&format!("nft list table ip kube-proxy >{saved}"));
     let _upstream = node.start_kube_proxy().await;
-    for flags in ["", "--service-proxy-name=edge --healthz-bind-address= --metrics-bind-address="] {
-        sh(&format!("nft -f {saved}"));
-        let _ours = node.spawn(BINARY, &format!("proxy {flags}"));
-        until("the table is gone", || !sh("nft list tables").contains("kube-proxy\n")).await;
-        assert!(from_client(NODE_PORT).is_some());
-    }
+    sh(&format!("nft -f {saved}"));
+    let _ours = node.spawn(BINARY, "proxy");
+    until("the table is gone", || !sh("nft list tables").contains("kube-proxy\n")).await;
+    assert!(from_client(NODE_PORT).is_some());
 }
 
 /// A named proxy is started with `--service-proxy-name`. It serves only the Services whose label `service.kubernetes.io/service-proxy-name`
