@@ -11,17 +11,13 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY api api
 COPY allocators allocators
-COPY announcer announcer
-COPY client client
 COPY controllers controllers
-COPY history history
-COPY lab lab
 COPY manager manager
-COPY nodeproxy nodeproxy
-COPY page page
-COPY telemetry telemetry
+COPY node node
+COPY diagnostics diagnostics
+COPY lab lab
+COPY runtime runtime
 COPY tests tests
-COPY tls tls
 # The commit that --version names: --build-arg SCM_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG SCM_COMMIT
 # The Cargo profile: dist, release, or quick, which is unoptimised and builds fastest.

@@ -13,10 +13,11 @@
 #   kind               the command of the kind guide passes on kind and Podman, with the binary that it builds for users
 #   kustomize-upgrade  an upgrade from the last release, and its rollback, lose no request or object
 #   helm-upgrade       the same with the chart and all of its components
+#   helm-defaults      the same with the chart's default values and with --reuse-values; an upgrade that needs a decision changes nothing
 #   cut-off            Services with kept endpoints lose no request while their kubelets are cut off, and a dead Node is withdrawn
 #   move-range         the guide moves the cluster IPs and node ports of a cluster under traffic, which then survives a cold boot
 #
-# SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries for the last four.
+# SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries for the last five.
 # shellcheck disable=SC2317 # `step` calls the function.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -25,7 +26,7 @@ source hack/steps.sh
 
 release=56c45e35
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-checks=(advisories minimum-rust macos arm libraries flags package tests kind kustomize-upgrade helm-upgrade cut-off move-range)
+checks=(advisories minimum-rust macos arm libraries flags package tests kind kustomize-upgrade helm-upgrade helm-defaults cut-off move-range)
 
 (($#)) || set -- "${checks[@]}"
 for name; do
@@ -72,6 +73,7 @@ check() {
     kind) env -u SCM_BINARY hack/test-kind.sh ;;
     kustomize-upgrade) hack/test-upgrade.sh "$release" ;;
     helm-upgrade) hack/test-upgrade.sh --helm "$release" ;;
+    helm-defaults) hack/test-upgrade.sh --helm-defaults "$release" ;;
     cut-off) hack/test-cut-off.sh ;;
     move-range) hack/test-move-range.sh ;;
     esac

@@ -30,6 +30,10 @@ ln -s "$program" "$tree/bin/kubectl_complete-svcplane"
 "$binary" completion fish >"$tree/share/fish/vendor_completions.d/$program.fish"
 "$binary" man --dir "$tree/share/man/man1" >/dev/null
 cp -RL "$root"/{manifests,charts,docs,README.md,CHANGELOG.md,CONTRIBUTING.md,SECURITY.md,LICENSE} "$tree"
+# The manual runs this script, and links to these pages.
+mkdir "$tree"/{hack,tests}
+cp "$root"/hack/{move-service.py,README.md} "$tree/hack"
+cp "$root/tests/README.md" "$tree/tests"
 if [ -n "${SCM_IMAGE:-}" ]; then
     find "$tree"/{manifests,charts} \( -name kustomization.yaml -o -name values.yaml \) -type f \
         -exec sed -i.original -E "s#^( *(newName|repository): )$program\$#\\1$SCM_IMAGE#" {} +

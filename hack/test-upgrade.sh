@@ -1,20 +1,22 @@
 #!/usr/bin/env bash
 # Upgrades a real cluster (hack/cluster) from an earlier commit to the working tree and rolls it back, under traffic.
 # Fails if a request fails, if the webhook misses a Service, or if a pool, range, allocation or slice is lost or recreated.
+# It follows "Before you upgrade" in the changelog. Helm must first reject each upgrade that omits one of those steps.
 #
-#   hack/test-upgrade.sh [COMMIT]           with kustomize
-#   hack/test-upgrade.sh --helm [COMMIT]    with the chart and all of its components
+#   hack/test-upgrade.sh [COMMIT]                    with kustomize
+#   hack/test-upgrade.sh --helm [COMMIT]             with the chart and all of its components
+#   hack/test-upgrade.sh --helm-defaults [COMMIT]    with the chart's default values and kube-proxy, and again with --reuse-values
 #
-# COMMIT defaults to the last release, and must be that of 0.4.0 or later.
+# COMMIT defaults to the last release, and must be that of a release from 0.4.0 to 0.10.0.
 # SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries, and RESULTS the directory for logs.
 # shellcheck disable=SC1091,SC2154 # The variables come from scenario.sh.
 set -euo pipefail
 installer=kustomize
 commit=$(sed -n 's/^release=//p' "$(dirname "$0")/release-checks.sh")
-if [[ ${1:-} == --helm ]]; then
-    installer=helm
-    shift
-fi
+case ${1:-} in
+--helm) installer=helm; shift ;;
+--helm-defaults) installer=helm_defaults; shift ;;
+esac
 [[ ${1:-} != -* ]] || { sed -n '2,/^# SCM/s/^# \?//p' "$0" >&2; exit 2; }
 cd "$(dirname "$0")/.."
 source hack/cluster/scenario.sh
@@ -91,23 +93,82 @@ webhooks_run() {
     [ "$(kubectl -n kube-system get pods -l app=service-webhook -o json | jq -r '.items[].spec.containers[0].image' | sort -u)" = "service-controller-manager:$1" ]
 }
 
+# The changelog's step before the webhook starts to fail closed.
+verify_webhook() { cluster run "$SCM_OLD_BINARY" verify --steps webhook; }
+
+expect_failure_policy() {
+    local policies
+    policies=$(kubectl get mutatingwebhookconfiguration,validatingwebhookconfiguration service-control-plane \
+        -o 'jsonpath={.items[*].webhooks[0].failurePolicy}')
+    [ "$policies" = "$1 $1" ] || die "expected the failure policy $1, found: $policies"
+}
+
 with_kustomize() {
     deploy "$work/old/manifests" old proxy controllers ledger webhook
     start_workload
     verify installed old
 
+    verify_webhook
     deploy manifests new proxy controllers ledger webhook
     verify upgraded new
+    expect_failure_policy Fail
 
     deploy "$work/old/manifests" old webhook ledger controllers proxy
     verify rolled-back old
+    expect_failure_policy Ignore
 }
 
+chart=charts/service-controller-manager
 helm() { cluster run helm "$@" --namespace kube-system --wait --timeout=5m >/dev/null; }
+
+describe_release() {
+    cluster run helm history test --namespace kube-system
+    kubectl -n kube-system get deployments,daemonsets,jobs -o 'custom-columns=NAME:.metadata.name,GENERATION:.metadata.generation'
+}
+
+# upgrade_stops MESSAGE FLAG...: the upgrade fails with MESSAGE, and changes nothing.
+upgrade_stops() {
+    local message=$1 before error
+    shift
+    before=$(describe_release)
+    if error=$(helm upgrade test $chart --set image.tag=new "$@" 2>&1); then die "the upgrade did not stop with: $message"; fi
+    [[ $error == *"$message"* ]] || die "expected '$message', found: $error"
+    [ "$(describe_release)" = "$before" ] || die "the upgrade changed the release before it stopped with: $message"
+    echo "stopped without a change: $message"
+}
+
+# upgrade_and_roll_back STAGE FLAG...: starts from the default values, with which the webhook fails open.
+upgrade_and_roll_back() {
+    local stage=$1
+    shift
+    verify_webhook
+    helm upgrade test $chart --set image.tag=new "$@"
+    verify "$stage-upgraded" new
+    expect_failure_policy Fail
+
+    helm rollback test 1 --no-hooks
+    verify "$stage-rolled-back" old
+    expect_failure_policy Ignore
+}
+
+with_helm_defaults() {
+    cluster kube-proxy iptables
+    helm install test "$work/old/$chart" --set image.tag=old
+    start_workload
+    verify installed old
+
+    upgrade_stops "controllers.enabled is required"
+    upgrade_stops "webhook.enabled is required" --set controllers.enabled=true
+    upgrade_and_roll_back defaults --set controllers.enabled=true,webhook.enabled=true
+
+    upgrade_stops "--reuse-values has kept webhook.strict=false" --reuse-values
+    upgrade_and_roll_back reused --reuse-values --set webhook.strict=true
+}
+
 dead_endpoint_is_unready() { [ "$(kubectl get endpointslice checked -o 'jsonpath={.endpoints[1].conditions.ready}')" = false ]; }
 
 with_helm() {
-    local chart=charts/service-controller-manager files=hack/cluster/upgrade port address
+    local files=hack/cluster/upgrade port address
     kubectl apply -f $files/monitoring-crds.yaml >/dev/null
     helm install test "$work/old/$chart" -f $files/values.yaml --set image.tag=old
     start_workload
@@ -123,7 +184,9 @@ with_helm() {
     done
     verify installed old
 
-    helm upgrade test $chart -f $files/values.yaml --set image.tag=new
+    upgrade_stops "proxy.clusterCIDRs is required" -f $files/values.yaml
+    upgrade_stops "proxy.clusterCIDRs is required" --reuse-values
+    helm upgrade test $chart -f $files/values.yaml --set 'image.tag=new,proxy.clusterCIDRs={10.244.0.0/16}'
     verify upgraded new
 
     helm rollback test 1 --no-hooks

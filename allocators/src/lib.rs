@@ -66,7 +66,7 @@
 //!
 //! An allocator that tries values until one is free slows down as the range fills. This allocator counts the free values instead. If a band
 //! has `n` free values, the allocator draws a random number `k` below `n`, and takes the `k`-th free value. Every free value is equally
-//! likely, and finding the last free value of a range is as fast as finding a value in an empty range. Each step has its own module:
+//! likely, and finding the last free value of a range takes one binary search, like finding any other. Each step has its own module:
 //!
 //! 1. `bands` divides a range into its two bands.
 //! 2. `segments` splits overlapping ranges into disjoint parts, and offers the parts in the upper bands first.
@@ -86,6 +86,8 @@
 //! | Assign load balancer addresses | [`load_balancer`] |
 //! | Find leaked, duplicate or out-of-range values | [`audit()`] |
 //! | Report on the usage of ranges | [`ranges`] |
+
+#![deny(missing_docs)]
 
 pub mod audit;
 pub mod bands;

@@ -146,9 +146,7 @@ impl Segments {
 
     /// The numbers of allocated and free values in the segments that start within `values`.
     pub(crate) fn count(&self, values: Range<Key>) -> (u64, u64) {
-        let start = self.segments.partition_point(|segment| segment.first < values.start);
-        let end = self.segments.partition_point(|segment| segment.first < values.end);
-        let sets = self.segments[start..end].iter().map(|segment| &segment.set);
+        let sets = self.segments[self.starting_within(&values)].iter().map(|segment| &segment.set);
         (sets.clone().map(FreeSet::taken).sum(), sets.map(FreeSet::free).sum())
     }
 
@@ -159,16 +157,27 @@ impl Segments {
 
     /// Splits the values at both ends of each of `spans`, after the ranges have changed. Allocated values stay allocated.
     ///
+    /// Only the segments in `window` are replaced. No segment or span may cross one of its ends.
+    ///
     /// Where spans overlap, [`PRECEDENCE`] decides. Values whose mode is `None` do not become a segment.
-    pub(crate) fn rebuild(&mut self, spans: impl Iterator<Item = (Range<Key>, Option<Mode>)>) {
+    pub(crate) fn rebuild(
+        &mut self,
+        window: Range<Key>,
+        spans: impl Iterator<Item = (Range<Key>, Option<Mode>)>,
+    ) {
         let mut edges: Vec<(Key, usize, isize)> = Vec::new();
         for (span, mode) in spans {
             let rank = PRECEDENCE.iter().take_while(|other| **other != mode).count();
             edges.extend([(span.start, rank, 1), (span.end, rank, -1)]);
         }
         edges.sort_unstable_by_key(|(key, ..)| *key);
-        let mut previous: BTreeMap<(Key, Key), Segment> =
-            self.segments.drain(..).map(|segment| ((segment.first, segment.end()), segment)).collect();
+        let replaced = self.starting_within(&window);
+        let mut previous: BTreeMap<(Key, Key), Segment> = self
+            .segments
+            .drain(replaced.clone())
+            .map(|segment| ((segment.first, segment.end()), segment))
+            .collect();
+        let mut rebuilt = Vec::new();
 
         // The number of spans of each mode that contain the current value.
         let mut open = [0; PRECEDENCE.len()];
@@ -181,10 +190,11 @@ impl Segments {
                 // A segment is part of a range, and even an IPv6 /64 has fewer than 2^64 usable addresses.
                 None => FreeSet::new(u64::try_from(end - first).unwrap_or(u64::MAX)),
             };
-            self.segments.push(Segment { first, set, mode });
+            rebuilt.push(Segment { first, set, mode });
         }
+        self.segments.splice(replaced.start..replaced.start, rebuilt);
 
-        let outside = std::mem::take(&mut self.outside);
+        let outside: Vec<Key> = self.outside.extract_if(window, |_| true).collect();
         for value in previous.values().flat_map(Segment::allocated).chain(outside) {
             self.insert(value);
         }
@@ -196,6 +206,12 @@ impl Segments {
         self.outside.len() * 2 * size_of::<Key>()
             + self.segments.capacity() * size_of::<Segment>()
             + self.segments.iter().map(|segment| segment.set.heap_bytes()).sum::<usize>()
+    }
+
+    /// The indices of the segments that start within `values`.
+    fn starting_within(&self, values: &Range<Key>) -> Range<usize> {
+        let index_of = |value| self.segments.partition_point(|segment| segment.first < value);
+        index_of(values.start)..index_of(values.end)
     }
 
     /// The index of the segment that contains `value`, and the offset of `value` in it.

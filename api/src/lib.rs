@@ -43,6 +43,8 @@
 //!
 //! [`cut`], [`metrics_text`] and [`object`] are internal utilities. They are public because this project's other crates use them.
 
+#![deny(missing_docs)]
+
 pub mod address;
 pub mod bad_value;
 #[allow(unreachable_pub, reason = "the derived schemas make private copies of the types")]
@@ -55,6 +57,7 @@ pub mod endpointslice;
 pub mod errors;
 pub mod fields;
 pub mod ipaddress;
+pub mod lab_nodes;
 pub mod labels;
 #[doc(hidden)]
 pub mod log_messages;

@@ -15,6 +15,7 @@
 #   health         health checks, which have no peer
 #   check          how `check` scales, which has no peer
 #   logs           how `logs` scales, which has no peer
+#   growth         every command and daemon at a usual size and at ten times that, which has no peer
 #   soak           growth of memory with ever-new names, next to ten repeating names
 #
 #   SCM_BINARY      the binary to measure (default: a new release build)
@@ -22,7 +23,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-groups=(allocation controllers admission faults proxy load-balancer packet-loss dead-node silent-nodes health check logs soak)
+groups=(allocation controllers admission faults proxy load-balancer packet-loss dead-node silent-nodes health check logs growth soak)
 (($#)) || set -- "${groups[@]}"
 for group; do
     if [[ " ${groups[*]} " != *" $group "* ]]; then
@@ -71,6 +72,7 @@ for group; do
     health) hack/bench/health.py "$SCM_BINARY" ;;
     check) hack/bench/check.py 1000 10000 ;;
     logs) hack/bench/logs.py ;;
+    growth) hack/bench/growth.py ;;
     soak)
         hack/bench/soak.py "$SCM_BINARY" --workload nodes
         echo

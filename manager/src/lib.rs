@@ -2,24 +2,16 @@
 //!
 //! This crate wires the controllers, the node proxy, the lab and the web UI together. It makes no decisions about Services. A *value* is a
 //! cluster IP or a node port, and the *lab* is this project's embedded API server.
-//!
-//! This library is internal. The documented libraries are `service-api` and `service-allocators`.
 
 #![cfg_attr(doc, doc(hidden))]
 
 pub mod args;
-mod cluster;
 mod cmd;
+pub mod controllers;
 mod generated;
-mod objects;
 mod open_files;
-mod output;
-mod paint;
 mod plugin;
-mod progress;
-mod shutdown;
 mod web_ui;
-mod wrap;
 
 use std::{
     ffi::OsString,

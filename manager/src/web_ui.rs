@@ -1,6 +1,6 @@
 //! Defines the URL path and the access control for the web UI, which the commands `lab` and `run` serve.
 //!
-//! The routes and the content of the web UI are in `service-web-ui`.
+//! The routes and the content of the web UI are in `service-web`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,14 +8,12 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, header};
 use service_lab_apiserver::http::auth::Token;
 use service_telemetry::admin::Access;
-use service_web_ui::{Authorizer, Rejection, SliceLimits};
+use service_web::{Authorizer, Rejection, SliceLimits};
 
 use crate::args::SyncArgs;
 
 /// How long the web UI's watches keep running after the last viewer has left.
 pub(crate) const LINGER: Duration = Duration::from_mins(1);
-/// The URL path prefix of the web UI.
-pub(crate) const ROOT: &str = "/page";
 /// The non-resource path that represents the whole web UI in authorization requests to the API server.
 const PATH: &str = "/page/";
 /// The sign-in message in the lab. The lab's API server also issues sign-in links, so kubectl can get a new link.
@@ -63,11 +61,11 @@ impl Authorizer for ReviewAuthorizer {
             }
             let checked = self.0.check(&http::Method::GET, PATH, &headers).await;
             checked.map_err(|denied| match token {
-                Some(_) => Rejection { status: denied.status(), message: denied.to_string() },
                 // A visitor without a token must sign in first, so the API server's response for anonymous users is not shown.
-                None => {
+                None if denied.status().is_client_error() => {
                     Rejection { status: http::StatusCode::UNAUTHORIZED, message: SIGN_IN_TO_RUN.to_owned() }
                 }
+                _ => Rejection { status: denied.status(), message: denied.to_string() },
             })
         })
     }

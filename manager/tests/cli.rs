@@ -166,6 +166,7 @@ fn the_reference_page_is_current() {
 #[rstest]
 #[case("bash", "complete -F")]
 #[case("zsh", "#compdef service-controller-manager")]
+#[case("zsh", ":(service pod endpointslice ip ")]
 #[case("fish", "complete -c service-controller-manager")]
 fn completion_scripts_are_generated_for_each_shell(#[case] shell: &str, #[case] part: &str) {
     let (code, out, err) = run_binary(&["completion", shell]);

@@ -141,7 +141,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $labels.file }} ({{ $labels.usage }}) in {{ $labels.job }} is valid only until {{ $value | humanizeTimestamp }}"
-            description: "Renew it. A pod loads the new file within a minute, but the systemd unit needs a restart."
+            description: "Renew it. A pod loads the new file within a minute, and the systemd unit within a day."
     - name: service-ranges
       rules:
         - alert: ServiceAddressesRunOut

@@ -1,4 +1,4 @@
-//! Compares the dense and the sparse representation with a `BTreeSet`, and checks their memory use.
+//! Compares the set with a `BTreeSet`, and checks its memory use.
 //!
 //! The *universe* of a set is the range of numbers that the set can contain.
 
@@ -38,8 +38,7 @@ fn universes() -> impl Strategy<Value = u64> {
         1_u64..5000,
         Just(65_536_u64),
         65_000_u64..200_000,
-        Just(DENSE_MAX),
-        Just(DENSE_MAX + 1),
+        Just(1_u64 << 24),
         Just(u64::MAX - 256),
         Just(u64::MAX),
     ]
@@ -133,16 +132,16 @@ fn heap_bytes_stays_small_in_the_largest_universe() {
 }
 
 #[test]
-fn heap_bytes_of_a_nearly_full_set_is_close_to_that_of_an_empty_one() {
-    let mut set = FreeSet::new(1 << 20);
-    let empty = set.heap_bytes();
-    for n in 0..1 << 20 {
+fn heap_bytes_follows_the_count_of_taken_numbers() {
+    let mut set = FreeSet::new(1 << 16);
+    // Ascending numbers are the worst case, because they leave every block half empty.
+    for n in 0..1 << 16 {
         set.insert(n);
     }
     assert_eq!(set.free(), 0);
-    assert!(set.heap_bytes() < empty + 8192, "{} bytes", set.heap_bytes());
-    for n in (0..1 << 20).step_by(1 << 12) {
+    assert!(set.heap_bytes() < 18 << 16, "{} bytes", set.heap_bytes());
+    for n in 0..1 << 16 {
         set.remove(n);
     }
-    assert!(set.heap_bytes() < empty + 8192, "{} bytes", set.heap_bytes());
+    assert!(set.heap_bytes() < 1 << 16, "{} bytes", set.heap_bytes());
 }

@@ -54,7 +54,7 @@ pub(super) struct AddressSpace {
     ranges: Vec<ServiceRange>,
     /// The distinct CIDRs of `ranges`, each with whether a ready ServiceCIDR has it.
     distinct: BTreeMap<ServicePrefix, bool>,
-    /// The prefix lengths of those CIDRs.
+    /// The prefix lengths of those CIDRs, and of any that were removed.
     prefix_lengths: BTreeSet<u8>,
     segments: Segments,
 }
@@ -82,11 +82,11 @@ impl AddressSpace {
     pub(super) fn set_ranges(&mut self, updates: &[Update<'_>]) {
         let latest: BTreeMap<&str, &Update<'_>> =
             updates.iter().map(|update| (update.name, update)).collect();
-        let (mut present, mut changed) = (BTreeSet::new(), false);
+        let (mut present, mut changed) = (BTreeSet::new(), BTreeSet::new());
         self.ranges.retain_mut(|range| {
             let Some(update) = latest.get(&*range.name) else { return true };
             let stays = update.prefixes.contains(&range.prefix);
-            changed |= !stays || range.state != update.state;
+            changed.extend((!stays || range.state != update.state).then_some(range.prefix));
             range.state = update.state;
             present.insert((update.name, range.prefix));
             stays
@@ -95,25 +95,37 @@ impl AddressSpace {
             for &prefix in prefixes {
                 if prefix.family() == self.family && present.insert((*name, prefix)) {
                     self.ranges.push(ServiceRange { name: (*name).to_owned(), prefix, state: *state });
-                    changed = true;
+                    changed.insert(prefix);
                 }
             }
         }
-        if changed {
-            self.rebuild();
-        }
+        self.rebuild(&changed);
     }
 
-    fn rebuild(&mut self) {
-        self.distinct.clear();
-        for range in &self.ranges {
+    /// Rebuilds the segments from the first to the last of the `changed` CIDRs, and those of the CIDRs that contain them.
+    fn rebuild(&mut self, changed: &BTreeSet<ServicePrefix>) {
+        // Two CIDRs overlap only if one contains the other, so no segment crosses an end of an outermost CIDR.
+        let outermost = |&prefix: &ServicePrefix| {
+            self.covering(prefix.base()).next().map_or(prefix, |(widest, _)| widest.min(prefix))
+        };
+        let first = changed.iter().map(outermost).min();
+        let end = changed.iter().map(|prefix| bands_of(outermost(prefix)).all().end).max();
+        let Some((first, end)) = first.zip(end) else { return };
+
+        for prefix in changed {
+            self.distinct.remove(prefix);
+            self.prefix_lengths.insert(prefix.net().prefix_len());
+        }
+        for range in self.ranges.iter().filter(|range| changed.contains(&range.prefix)) {
             *self.distinct.entry(range.prefix).or_default() |= range.is_ready();
         }
-        self.prefix_lengths = self.distinct.keys().map(|prefix| prefix.net().prefix_len()).collect();
-        self.segments.rebuild(self.distinct.iter().flat_map(|(&prefix, &is_ready)| {
+        let within =
+            self.distinct.range(first..).take_while(|(prefix, _)| bands_of(**prefix).all().start < end);
+        let spans = within.flat_map(|(&prefix, &is_ready)| {
             let mode = move |band| if is_ready { Mode::Dynamic(band) } else { Mode::NotReady };
             bands_of(prefix).spans().map(|(span, band)| (span, Some(mode(band))))
-        }));
+        });
+        self.segments.rebuild(bands_of(first).all().start..end, spans);
     }
 
     /// See [`super::AddressLedger::covering`].

@@ -144,6 +144,28 @@ impl LoadBalancers {
         }
     }
 
+    /// Adds a new pool without rebuilding the others. That is possible if it has no faults or reservations, and its addresses are in no other
+    /// pool, in none of `exclusions`, and neither held nor cooling down. Such a pool matters only to Services that wait for an
+    /// address. Otherwise this returns false, and changes nothing.
+    pub fn try_add_pool(&mut self, pool: Pool, exclusions: &[Exclusion], now: Seconds) -> bool {
+        let is_in_use = |range: &AddressRange| {
+            self.pools().flat_map(|other| &other.ranges).any(|other| other.overlaps(*range))
+                || exclusions.iter().any(|exclusion| exclusion.range.overlaps(*range))
+                || self.holders.in_range(range.first..=range.last).next().is_some()
+                || self.state.dormant_addresses().any(|address| range.contains(address))
+        };
+        let is_plain =
+            pool.faults.is_empty() && pool.reservations.is_empty() && pool.saved_cooling.is_empty();
+        if !is_plain || pool.ranges.iter().any(is_in_use) {
+            return false;
+        }
+        let position = self.pools.partition_point(|(_, other)| other.precedence() < pool.precedence());
+        self.add_pool(pool, now);
+        self.pools[position..].rotate_right(1);
+        self.state.find_keepers();
+        true
+    }
+
     /// Adds a pool after all others.
     fn add_pool(&mut self, mut pool: Pool, now: Seconds) {
         pool.reservations

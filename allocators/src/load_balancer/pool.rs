@@ -154,11 +154,17 @@ impl Pool {
         let metallb = metallb.into_iter().map(|object| Self::from_metallb(object, &advertisements));
         let mut pools: Vec<Self> =
             load_balancer_pools.into_iter().map(Self::from_load_balancer_pool).chain(metallb).collect();
-        pools.sort_by(|a, b| (a.kind, a.rank, &a.name).cmp(&(b.kind, b.rank, &b.name)));
+        pools.sort_by(|a, b| a.precedence().cmp(&b.precedence()));
         pools
     }
 
-    fn from_load_balancer_pool(object: &LoadBalancerPool) -> Self {
+    /// Of two pools, the one with the lower value comes first.
+    pub fn precedence(&self) -> (PoolKind, i64, &str) {
+        (self.kind, self.rank, self.name.as_str())
+    }
+
+    /// The pool of one object.
+    pub fn from_load_balancer_pool(object: &LoadBalancerPool) -> Self {
         let (spec, mut faults) = (&object.spec, Vec::new());
         let reservations = spec.reservations.iter().map(|reservation| Reservation {
             address: Some(reservation.address.clone()),

@@ -54,6 +54,35 @@ fn assign(allocator: &mut LoadBalancers, name: &str, fields: &Json) -> String {
 }
 
 #[rstest]
+#[case::unused(json!({"addresses": ["10.0.2.1-10.0.2.9"], "priority": 1, "coolDownSeconds": 9}), true)]
+#[case::in_another_pool(json!({"addresses": ["10.0.1.9-10.0.2.9"]}), false)]
+#[case::held(json!({"addresses": ["10.0.3.1"]}), false)]
+#[case::cooling_down(json!({"addresses": ["10.0.4.1"], "coolDownSeconds": 9}), false)]
+#[case::of_a_node(json!({"addresses": ["10.0.5.1"]}), false)]
+#[case::reserved(json!({"addresses": ["10.0.2.1"], "reservations": [{"address": "10.0.2.1", "namespace": "a", "name": "b"}]}), false)]
+fn try_add_pool_adds_only_a_pool_of_unused_addresses(#[case] spec: Json, #[case] is_added: bool) {
+    let former = json!({"former": {"addresses": ["10.0.3.1", "10.0.4.1"], "coolDownSeconds": 9}});
+    let mut allocator = allocator_with(load_balancer_pools(&former));
+    assert_eq!(assign(&mut allocator, "stays", &json!({})), "10.0.3.1");
+    assert_eq!(assign(&mut allocator, "leaves", &json!({})), "10.0.4.1");
+    allocator.remove_service(&ServiceKey::new("shop", "leaves"), 0);
+    allocator.set_pools(
+        load_balancer_pools(&json!({"lan": {"addresses": ["10.0.1.1-10.0.1.9"]}})),
+        Vec::new(),
+        0,
+    );
+
+    let (pool, node) =
+        (load_balancer_pools(&json!({"new": spec})).remove(0), Exclusion::node("a", [10, 0, 5, 1].into()));
+    assert_eq!(allocator.try_add_pool(pool, &[node], 0), is_added);
+
+    // The new pool takes precedence, and its cool-down applies.
+    assert_eq!(assign(&mut allocator, "first", &json!({})), if is_added { "10.0.2.1" } else { "10.0.1.1" });
+    allocator.remove_service(&ServiceKey::new("shop", "first"), 0);
+    assert_eq!(assign(&mut allocator, "second", &json!({})), if is_added { "10.0.2.2" } else { "10.0.1.1" });
+}
+
+#[rstest]
 #[case("10.0.0.8/30", Ok("10.0.0.8-10.0.0.11"))]
 #[case("10.0.0.8 - 10.0.1.9", Ok("10.0.0.8-10.0.1.9"))]
 #[case("fd00::5", Ok("fd00::5"))]

@@ -10,9 +10,9 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use service_api::service::{self, cluster_ips, fill_cluster_ips, needs_health_check, needs_node_port};
 
-use super::addresses::AddressPlanner;
+use super::cluster_ips::AddressPlanner;
+use super::node_ports::{add_health_check, health_check_port, node_port, protocol_of};
 use super::port_claims::PortClaims;
-use super::ports::{add_health_check, health_check_port, node_port, protocol_of};
 use super::{Allocations, PlanMode, Source};
 use crate::error::{AddressError, ChoiceError, PlanError};
 use crate::ip::AddressLedger;

@@ -13,10 +13,10 @@
 //!
 //! The module `missing` is for an API server that does not allocate. It divides the same work between that server and a controller.
 
-mod addresses;
+mod cluster_ips;
 mod missing;
+mod node_ports;
 mod port_claims;
-mod ports;
 mod source;
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
 use service_api::service::spec_of;
 
-use self::addresses::AddressPlanner;
+use self::cluster_ips::AddressPlanner;
 use self::port_claims::PortClaims;
 use crate::error::PlanError;
 use crate::families::{self, ClusterFamilies};
@@ -292,8 +292,8 @@ impl Allocations {
         let owner = old.is_some().then_some(&plan.service);
         let mut claims = PortClaims::new(&self.ports, owner, new, source, mode);
         match old {
-            Some(old) => ports::update(old, new, &mut claims)?,
-            None => ports::create(new, &mut claims)?,
+            Some(old) => node_ports::update(old, new, &mut claims)?,
+            None => node_ports::create(new, &mut claims)?,
         }
         plan.set_ports(&old.map(spec::held_ports).unwrap_or_default(), &spec::held_ports(new));
         Ok(())

@@ -71,6 +71,11 @@ impl Pools {
         unused.chain(cooled).filter_map(move |key| address(kind, key))
     }
 
+    /// The released addresses whose cool-down continues if a pool takes them over.
+    pub(crate) fn dormant_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.dormant.iter().filter_map(|(kind, key, _)| address(kind, key))
+    }
+
     /// The name of the pool that reserves a value.
     pub(crate) fn reserver_of(&self, value: Value) -> Option<&str> {
         self.reserved.get(&value.kind_and_key())?.first().map(|reserved| self.name(reserved.pool))

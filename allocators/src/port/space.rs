@@ -90,7 +90,7 @@ impl PortSpace {
             .limit
             .iter()
             .flat_map(|limit| [0..limit.first().into(), Key::from(limit.last()) + 1..Key::MAX]);
-        self.segments.rebuild(bands.chain(beyond_limit.map(|span| (span, None))));
+        self.segments.rebuild(0..Key::MAX, bands.chain(beyond_limit.map(|span| (span, None))));
     }
 
     /// All ranges with their names and roles, in the order in which they were added.

@@ -10,10 +10,9 @@ use serde::de::IgnoredAny;
 use service_client::error::single_line;
 use service_client::keys::USER_AGENT;
 use service_client::objects::{ObjectKind, list};
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::reconcile::Attempt;
-use service_controllers_runtime::report::events::ObjectEvent;
-use service_controllers_runtime::report::trigger::Event;
+use service_controller::controller::ControllerId;
+use service_controller::reconcile::Attempt;
+use service_controller::report::trigger::Event;
 use tokio::time::timeout;
 
 use crate::context::Context;
@@ -56,11 +55,11 @@ impl Context {
         let key = attempt.key();
         let is_repair = match attempt.first_event()? {
             Event::SliceChanged | Event::SliceDeleted | Event::Time => true,
-            Event::EndpointsChanged | Event::EndpointsDeleted => key.controller == Controller::Endpoints,
+            Event::EndpointsChanged | Event::EndpointsDeleted => key.controller == ControllerId::Endpoints,
             _ => false,
         };
         // Upstream's EndpointSlice controller delays a repair by a second, which leaves time for a lookup. Its other controllers do not.
-        let is_deleted_slice = key.controller == Controller::Slices
+        let is_deleted_slice = key.controller == ControllerId::Slices
             && matches!(attempt.first_event(), Some(Event::SliceDeleted));
         if is_deleted_slice && !self.api.is_shadow() && self.owner_is_gone(attempt).await {
             return Some(OWNER_DELETION_DELAY);
@@ -105,7 +104,7 @@ impl Context {
             return;
         }
         let (kind, objects) = match key.controller {
-            Controller::Endpoints => (ObjectKind::Endpoints, "Endpoints object"),
+            ControllerId::Endpoints => (ObjectKind::Endpoints, "Endpoints object"),
             _ => (ObjectKind::Slices, "EndpointSlices"),
         };
         let found = timeout(WRITER_LOOKUP_TIMEOUT, self.list::<ObjectWithManagedFields>(attempt, kind)).await;
@@ -119,7 +118,7 @@ impl Context {
             "{writer} keeps changing the {objects} of this Service, so repairs are slowed down; stop that client, or make \
              it change the Service instead"
         );
-        attempt.emit(ObjectEvent::on(&service, reason, message));
+        attempt.emit(service.warning(reason, message));
     }
 }
 

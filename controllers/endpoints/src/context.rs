@@ -1,5 +1,7 @@
 //! The state, the queues and the API client that the EndpointSlice, Endpoints and mirroring controllers share.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -9,11 +11,13 @@ use serde::de::DeserializeOwned;
 use service_client::api::{RequestError, RequestResult, Write};
 use service_client::objects::{EndpointsWire, MetaWire, ObjectKind, SliceWire, list};
 use service_client::protobuf::ContentType;
-use service_controllers_runtime::client::KubeApi;
-use service_controllers_runtime::index::endpoints::EndpointsObject;
-use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::reconcile::{Attempt, Error, WorkItem};
+use service_controller::client::KubeApi;
+use service_controller::controller::ControllerId;
+use service_controller::reconcile::pacing::Urgency;
+use service_controller::reconcile::{Attempt, Error, WorkItem};
 
+use crate::changes::Feeds;
+use crate::index::endpoints::EndpointsObject;
 use crate::state::State;
 
 /// Encodes a write.
@@ -82,7 +86,7 @@ impl Server for KubeApi {
 
 pub(crate) struct Context {
     pub(crate) state: Mutex<State>,
-    pub(crate) api: std::sync::Arc<dyn Server>,
+    pub(crate) api: Arc<dyn Server>,
     /// Passes a work item to the queue of its controller.
     pub(crate) enqueue: Box<dyn Fn(WorkItem) + Send + Sync>,
     /// `--max-endpoints-per-slice`
@@ -99,6 +103,16 @@ impl Context {
         drop(state);
         work.into_iter().for_each(&self.enqueue);
         result
+    }
+
+    /// The changes that the cache publishes to a controller.
+    pub(crate) fn feeds(&self, controller: ControllerId) -> Arc<Feeds> {
+        Arc::clone(self.state.lock().feeds(controller))
+    }
+
+    /// Holds the items that have to wait for a relist, and returns the others.
+    pub(crate) fn unless_held(&self, work: impl IntoIterator<Item = WorkItem>) -> Vec<WorkItem> {
+        self.state.lock().unless_held(work)
     }
 
     /// Postpones a reconcile if one of its caches is outdated and waiting for a relist.

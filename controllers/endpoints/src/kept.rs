@@ -3,21 +3,20 @@
 //! Their pods may really be dead, so the Service must not look healthy: it gets its own verdict in the log, a warning Event and a place in a gauge.
 
 use foldhash::HashSet;
-use service_controllers_runtime::reconcile::Attempt;
+use service_client::keys::KEEP_ENDPOINTS;
+use service_controller::controller::Key;
+use service_controller::reconcile::Attempt;
 
 use crate::cache::Endpoint;
-use crate::controller::Key;
 use crate::index::Index;
-use crate::keys::KEEP_ENDPOINTS;
+use crate::index::verdict::EndpointRules;
 use crate::log::verdict::{can_be_kept, kept_in};
-use crate::report::events::ObjectEvent;
 use crate::state::State;
-use crate::verdict::EndpointRules;
 
 /// Warns of kept endpoints, and of an invalid annotation.
 pub(crate) fn warn(attempt: &Attempt, index: &Index, rules: &EndpointRules<'_>) {
     let service = rules.service;
-    let warn = |reason, message| attempt.warn(ObjectEvent::on(service, reason, message), ());
+    let warn = |reason, message| attempt.warn(service.warning(reason, message), ());
     if let Some(pod) = rules.kept().iter().find_map(|(_, pods)| pods.first()) {
         let (name, node) = (&pod.name, pod.node.as_deref().unwrap_or_default());
         warn(

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use service_client::objects::metadata::Seconds;
 use service_client::text::Text;
-use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::Index;
-use service_controllers_runtime::index::endpoints::EndpointsObject;
-use service_controllers_runtime::index::pods::PodIndex;
+use service_controller::controller::{ControllerId, Key};
 
+use crate::cache::{Service, Slice, SliceManager};
 use crate::endpointslice::events::ServiceEvents;
 use crate::endpointslice::plan::hints::CountByZone;
+use crate::index::Index;
+use crate::index::endpoints::EndpointsObject;
+use crate::index::pods::PodIndex;
 use crate::overlay::Overlay;
 use crate::repairs::Repairs;
 use crate::trigger_times::{TriggerTimes, earlier_of};
@@ -90,6 +91,20 @@ impl KeyState {
         self.needs_orphan_check = true;
     }
 
+    /// Makes the next plan cover all pods if a change of one pod can change the conditions of the others, or could in the last plan.
+    pub(crate) fn follow_rules(&mut self, depends_on_all_pods: bool) {
+        if std::mem::replace(&mut self.depends_on_all_pods, depends_on_all_pods) || depends_on_all_pods {
+            self.plan_all_pods();
+        }
+    }
+
+    /// Remembers the hints of a plan, if upstream would have synced the Service now.
+    pub(crate) fn hints_planned(&mut self, hinted: &[CountByZone]) {
+        if !std::mem::replace(&mut self.has_synced_hints, true) {
+            self.synced_hints = hinted.to_vec();
+        }
+    }
+
     /// Begins a plan. Returns the pods that the plan has to cover, or `None` if it has to cover all pods. Also updates the trigger time
     /// from those pods.
     pub(crate) fn begin_plan(&mut self, service: &Service, pods: &PodIndex) -> Option<BTreeSet<Text>> {
@@ -119,7 +134,7 @@ impl KeyState {
 
 /// Which slices a controller manages.
 pub(crate) fn manager(key: &Key) -> SliceManager {
-    if key.controller == Controller::Mirrors { SliceManager::Mirrors } else { SliceManager::Slices }
+    if key.controller == ControllerId::Mirrors { SliceManager::Mirrors } else { SliceManager::Slices }
 }
 
 /// The slices of a key as the watch delivered them.

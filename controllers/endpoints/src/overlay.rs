@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use service_client::text::{Text, Uid};
-use service_controllers_runtime::cache::Slice;
-use service_controllers_runtime::index::endpoints::EndpointsObject;
+
+use crate::cache::Slice;
+use crate::index::endpoints::EndpointsObject;
 
 /// An object that a controller writes.
 pub(crate) trait Managed {

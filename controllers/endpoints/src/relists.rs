@@ -31,8 +31,8 @@ use std::time::Duration;
 
 use service_client::objects::ObjectKind::{self, Endpoints, Nodes, Pods, Services, Slices};
 use service_client::watch::stream::WatchEvent;
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::startup::Watch;
+use service_controller::controller::ControllerId;
+use service_controller::startup::Watch;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -197,13 +197,13 @@ impl Relists {
     /// past that version. The source is Endpoints for the mirroring controller, and pods for the other controllers.
     pub(crate) fn blocker(
         &self,
-        controller: Controller,
+        controller: ControllerId,
         is_removal: bool,
         stored: impl Fn() -> Option<u64>,
     ) -> Option<&Awaited> {
         let (source, others): (_, &[_]) = match controller {
-            Controller::Slices => (Pods, &[Services, Nodes, Slices]),
-            Controller::Endpoints => (Pods, &[Services, Endpoints]),
+            ControllerId::Slices => (Pods, &[Services, Nodes, Slices]),
+            ControllerId::Endpoints => (Pods, &[Services, Endpoints]),
             _ => (Endpoints, &[Services, Slices]),
         };
         let has_waited_enough = |awaited: &Awaited| {

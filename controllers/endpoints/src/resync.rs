@@ -5,10 +5,10 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::reconcile::WorkItem;
-use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::report::trigger::Event;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::WorkItem;
+use service_controller::reconcile::pacing::Urgency;
+use service_controller::report::trigger::Event;
 use tokio::time::sleep;
 
 use crate::context::Context;
@@ -34,8 +34,8 @@ fn enqueue_slot(state: &mut State, slot: u32) {
     for (namespace, objects) in &state.index.namespaces {
         for (name, service) in &objects.services {
             if hasher.hash_one((namespace, name)) % u64::from(SLOTS) == u64::from(slot) {
-                let mirrors = service.selector.is_none().then_some(Controller::Mirrors);
-                let controllers = [Controller::Slices, Controller::Endpoints].into_iter().chain(mirrors);
+                let mirrors = service.selector.is_none().then_some(ControllerId::Mirrors);
+                let controllers = [ControllerId::Slices, ControllerId::Endpoints].into_iter().chain(mirrors);
                 keys.extend(controllers.map(|controller| Key::new(controller, namespace, name)));
             }
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use service_client::api::{RequestError, WatchError};
 use service_client::objects::ObjectKind;
 use service_client::watch::health::{WatchFailure, WatchHealth};
-use service_controllers_runtime::startup::Watch;
+use service_controller::startup::Watch;
 
 use crate::context::Context;
 

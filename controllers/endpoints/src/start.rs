@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use service_client::objects::ObjectKind::{Endpoints, Nodes, Pods, Services, Slices};
-use service_client::objects::{Lenient, ObjectKind, Read, Watched, WatchedPod};
+use service_client::objects::{ObjectKind, PodWire, Watched};
 use service_client::text::Text;
-use service_client::watch::stream::WatchEvent;
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::index::anomalies::Anomalies;
-use service_controllers_runtime::index::sizes::Sizes;
-use service_controllers_runtime::report::metrics::Measured;
-use service_controllers_runtime::startup::{Runtime, Watch};
+use service_controller::controller::ControllerId;
+use service_controller::startup::{Runtime, Watch};
 
 use crate::context::Context;
+use crate::index::anomalies::Anomalies;
+use crate::index::sizes::Sizes;
+use crate::index::verdict::EndpointOptions;
+use crate::metrics::Measured;
 use crate::reconcilers::endpoints::EndpointsController;
 use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
 use crate::state::State;
-use crate::verdict::EndpointOptions;
+use crate::watches::apply_event;
 use crate::{kept, resync, silent, stale_nodes};
 
 /// Work is held back during a relist. This is the interval between checks of whether that work has waited long enough.
@@ -43,8 +43,9 @@ impl EndpointControllers {
         options: EndpointOptions,
     ) -> Self {
         let queues = runtime.queues();
-        let [slices, endpoints, mirrors] = [Controller::Slices, Controller::Endpoints, Controller::Mirrors]
-            .map(|name| queues.contains_key(&name));
+        let [slices, endpoints, mirrors] =
+            [ControllerId::Slices, ControllerId::Endpoints, ControllerId::Mirrors]
+                .map(|name| queues.contains_key(&name));
         let context = Arc::new(Context {
             state: Mutex::default(),
             api: runtime.api().clone(),
@@ -88,19 +89,26 @@ impl EndpointControllers {
                 false
             });
             runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health, nodes));
-            this.watch(runtime, |state, watched: WatchedPod| {
+            this.watch(runtime, |state, watched: PodWire| {
                 state.apply_watched_pod(&watched);
                 false
             });
         }
 
         let context = || Arc::clone(&this.context);
-        let watches_read = this.watches_of(&[Services, Slices, Nodes, Pods]);
-        runtime.add_controller_reading(Controller::Slices, SliceController(context()), watches_read);
-        let watches_read = this.watches_of(&[Services, Endpoints, Pods]);
-        runtime.add_controller_reading(Controller::Endpoints, EndpointsController(context()), watches_read);
-        let watches_read = this.watches_of(&[Services, Endpoints, Slices]);
-        runtime.add_controller_reading(Controller::Mirrors, MirrorController(context()), watches_read);
+        let mut queues = runtime.queues();
+        if let Some(queue) = queues.remove(&ControllerId::Slices) {
+            let watches = this.watches_of(&[Services, Slices, Nodes, Pods]);
+            runtime.add_controller_reading(queue, Arc::new(SliceController(context())), watches);
+        }
+        if let Some(queue) = queues.remove(&ControllerId::Endpoints) {
+            let watches = this.watches_of(&[Services, Endpoints, Pods]);
+            runtime.add_controller_reading(queue, Arc::new(EndpointsController(context())), watches);
+        }
+        if let Some(queue) = queues.remove(&ControllerId::Mirrors) {
+            let watches = this.watches_of(&[Services, Endpoints, Slices]);
+            runtime.add_controller_reading(queue, Arc::new(MirrorController(context())), watches);
+        }
         this
     }
 
@@ -177,40 +185,6 @@ impl Measured for EndpointControllers {
             self.context.state.lock().index.count_anomalies(&namespace, &mut found);
         }
         found
-    }
-}
-
-/// Applies an event of a watch to the cache. `apply` stores an object, and returns whether it shows that the API server was restored.
-fn apply_event<K: Watched>(
-    state: &mut State,
-    event: WatchEvent<Lenient<K>>,
-    apply: fn(&mut State, K) -> bool,
-) {
-    let kind = K::KIND;
-    state.relists.observe(kind, &event);
-    state.log().event_arrives(kind, matches!(event, WatchEvent::ListBegins));
-    match event {
-        WatchEvent::ListBegins => state.index.list_begins(kind),
-        WatchEvent::Seen(Lenient { read: Read::Whole(object), .. }) => {
-            if apply(state, *object) {
-                state.relists.record_restore(kind);
-            }
-        }
-        WatchEvent::Seen(object) => {
-            let object = object.identity();
-            state.index.mark_undecodable(kind, &object.namespace, &object.name);
-        }
-        WatchEvent::Gone(object) => state.delete(kind, &object.identity()),
-        // The runtime reports the restore, and a list follows.
-        WatchEvent::Restored => {}
-        WatchEvent::ListEnds => {
-            state.finish_list(kind);
-            if state.relists.take_restore(kind) {
-                state.metrics.restored(kind);
-            }
-            state.relists.finish_list(kind);
-            state.release_work();
-        }
     }
 }
 

@@ -9,16 +9,17 @@ use std::sync::Arc;
 use foldhash::HashMap;
 use service_client::objects::ObjectKind;
 use service_client::text::Text;
-use service_controllers_runtime::cache::Slice;
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::endpoints::EndpointsObject;
-use service_controllers_runtime::index::{Index, Namespace};
-use service_controllers_runtime::reconcile::WorkItem;
-use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::report::metrics::WatchMetrics;
-use service_controllers_runtime::report::trigger::Event;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::WorkItem;
+use service_controller::reconcile::pacing::Urgency;
+use service_controller::report::metrics::WatchMetrics;
+use service_controller::report::trigger::Event;
 use tokio::time::Instant;
 
+use crate::cache::Slice;
+use crate::changes::{Edit, Feeds};
+use crate::index::endpoints::EndpointsObject;
+use crate::index::{Index, Namespace};
 use crate::key_state::{KeyState, cached_slices, slices_of};
 use crate::log::{Log, Logger};
 use crate::overlay::Observed;
@@ -32,12 +33,13 @@ pub(crate) struct State {
     pub(crate) keys: HashMap<Key, KeyState>,
     pub(crate) log: Log,
     /// The controllers that run. A replica that is not the leader runs no controller, and only keeps its cache current.
-    pub(crate) running: BTreeSet<Controller>,
+    pub(crate) running: BTreeSet<ControllerId>,
     /// Whether the Endpoints controller runs in shadow mode, where every write comes from another client.
     pub(crate) shadows_endpoints: bool,
     /// Whether the watch of Nodes is failing, so that the cache may lack new Nodes.
     pub(crate) nodes_are_stale: bool,
-    /// Reconciles to request when the lock is released.
+    pub(crate) feeds: BTreeMap<ControllerId, Arc<Feeds>>,
+    /// Reconciles that no watch event triggers. They are requested when the lock is released.
     pub(crate) work: Vec<WorkItem>,
     pub(crate) relists: Relists,
     /// The work that waits for a relist. One item for each urgency is enough, because a reconcile covers all changes.
@@ -57,27 +59,51 @@ impl State {
     /// Enqueues all keys of the EndpointSlice controller, when it starts to assume that uncached Nodes exist.
     pub(crate) fn enqueue_for_stale_nodes(&mut self) {
         let keys: Vec<Key> =
-            self.keys.keys().filter(|key| key.controller == Controller::Slices).cloned().collect();
+            self.keys.keys().filter(|key| key.controller == ControllerId::Slices).cloned().collect();
         for key in keys {
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::NodeChanged));
         }
     }
 
-    /// Requests a reconcile that covers all pods, if the controller runs and the reconcile would not undo an edit of the Endpoints object.
-    pub(crate) fn enqueue(&mut self, item: WorkItem) {
-        if self.running.contains(&item.key.controller) {
-            let state = self.key_state(&item.key);
+    pub(crate) fn feeds(&mut self, controller: ControllerId) -> &Arc<Feeds> {
+        self.feeds.entry(controller).or_default()
+    }
+
+    /// Makes the next plan of a key cover all pods. Returns whether the key needs a reconcile, which is so if its controller runs and the
+    /// reconcile would not undo an edit of the Endpoints object.
+    pub(crate) fn replan(&mut self, key: &Key) -> bool {
+        self.running.contains(&key.controller) && {
+            let state = self.key_state(key);
             state.plan_all_pods();
-            if !state.is_edited {
-                self.work.push(item);
-            }
+            !state.is_edited
+        }
+    }
+
+    /// Requests a reconcile that covers all pods.
+    pub(crate) fn enqueue(&mut self, item: WorkItem) {
+        if self.replan(&item.key) {
+            self.work.push(item);
+        }
+    }
+
+    /// Publishes that a slice of a key has changed.
+    pub(crate) fn slice_edited(&mut self, key: Key, name: &Text, is_gone: bool) {
+        if self.replan(&key) {
+            self.feeds(key.controller).slices.publish(&Edit { key, name: name.clone(), is_gone });
+        }
+    }
+
+    /// Publishes that the Endpoints object of a key has changed.
+    pub(crate) fn endpoints_edited(&mut self, key: Key, is_gone: bool) {
+        if self.replan(&key) {
+            self.feeds(key.controller).endpoints.publish(&Edit { name: key.name.clone(), key, is_gone });
         }
     }
 
     /// Records that a Service or one of its pods has changed. Upstream syncs the Service then, so the next plan may remove the pods of
     /// deleted Nodes and undo an edit of the Endpoints object.
     pub(crate) fn source_changed(&mut self, key: &Key) {
-        let had_assumed_nodes = key.controller == Controller::Slices
+        let had_assumed_nodes = key.controller == ControllerId::Slices
             && self.index.forget_assumed_nodes(&key.namespace, &key.name);
         let Some(state) = self.keys.get_mut(key) else { return };
         state.has_synced_hints = false;
@@ -91,7 +117,7 @@ impl State {
         let is_removal = urgency == Urgency::Removal;
         self.relists.blocker(key.controller, is_removal, || {
             let stored = match key.controller {
-                Controller::Endpoints => self.endpoints(key).map(|object| object.version),
+                ControllerId::Endpoints => self.endpoints(key).map(|object| object.version),
                 _ => self.slices(key).iter().map(|slice| slice.version).max(),
             };
             stored.filter(|version| self.keys.get(key).is_none_or(|state| state.last_written != *version))
@@ -100,8 +126,14 @@ impl State {
 
     /// Returns the requested work, except the items that have to wait for a relist.
     pub(crate) fn take_work(&mut self) -> Vec<WorkItem> {
+        let work = std::mem::take(&mut self.work);
+        self.unless_held(work)
+    }
+
+    /// Holds the items that have to wait for a relist, and returns the others.
+    pub(crate) fn unless_held(&mut self, work: impl IntoIterator<Item = WorkItem>) -> Vec<WorkItem> {
         let mut runnable = Vec::new();
-        for item in std::mem::take(&mut self.work) {
+        for item in work {
             if let Some(awaited) = self.blocker(&item.key, item.urgency) {
                 self.metrics.lagged(awaited.watch.kind(), awaited.is_overdue());
                 self.held.entry((item.key.clone(), item.urgency)).or_insert(item);
@@ -123,42 +155,38 @@ impl State {
         !self.relists.is_empty()
     }
 
-    /// Starts a controller, and enqueues the names that `select` returns for each namespace.
-    pub(crate) fn start(&mut self, controller: Controller, select: impl Fn(&Namespace) -> Vec<&Text>) {
+    /// Starts a controller. Returns the work for the names that `select` returns for each namespace.
+    pub(crate) fn start(
+        &mut self,
+        controller: ControllerId,
+        select: impl Fn(&Namespace) -> Vec<&Text>,
+    ) -> Vec<WorkItem> {
         self.running.insert(controller);
         let namespaces = self.index.namespaces.iter();
-        let keys: BTreeSet<Key> = namespaces
+        let mut keys: BTreeSet<Key> = namespaces
             .flat_map(|(namespace, objects)| {
                 select(objects).into_iter().map(|name| Key::new(controller, namespace, name))
             })
             .collect();
-        for key in keys {
+        keys.retain(|key| {
             let is_orphaned = self.index.service(&key.namespace, &key.name).is_none();
-            self.key_state(&key).is_orphaned = is_orphaned;
-            self.key_state(&key).needs_orphan_check = is_orphaned && !self.relists.is_empty();
-            self.enqueue(WorkItem::new(key, Urgency::Now, Event::Start));
-        }
+            self.key_state(key).is_orphaned = is_orphaned;
+            self.key_state(key).needs_orphan_check = is_orphaned && !self.relists.is_empty();
+            self.replan(key)
+        });
+        self.unless_held(keys.into_iter().map(|key| WorkItem::now(key, Event::Start)))
     }
 
-    /// Enqueues a key because another client changed one of its slices, or deleted its Endpoints object.
-    ///
-    /// The reconcile is debounced, because manual edits often come in series, and the object may have been deleted together with its
-    /// Service.
+    /// Publishes that another client changed a slice of a key, or deleted its Endpoints object.
     pub(crate) fn changed_by_others(&mut self, key: &Key, object: &Observed) {
-        let item = |event| WorkItem::new(key.clone(), Urgency::Debounced, event);
-        if key.controller != Controller::Endpoints {
-            let event = if object.is_gone { Event::SliceDeleted } else { Event::SliceChanged };
-            self.enqueue(item(event).about(Some(&object.name)));
+        if key.controller != ControllerId::Endpoints {
+            self.slice_edited(key.clone(), &object.name, object.is_gone);
         } else if self.index.service(&key.namespace, &key.name).is_some() {
             if !object.is_gone && self.keep_edit(key, object) {
                 return;
             }
             self.source_changed(key);
-            self.enqueue(item(if object.is_gone {
-                Event::EndpointsDeleted
-            } else {
-                Event::EndpointsChanged
-            }));
+            self.endpoints_edited(key.clone(), object.is_gone);
         }
         if let Some(state) = self.keys.get_mut(key) {
             state.repairs.changed_by_others(Instant::now());
@@ -201,7 +229,7 @@ impl State {
     pub(crate) fn end_requests(&mut self, key: &Key) {
         let Some(state) = self.keys.get_mut(key) else { return };
         let index = &self.index;
-        let foreign = if key.controller == Controller::Endpoints {
+        let foreign = if key.controller == ControllerId::Endpoints {
             state.endpoints.end(|name| index.endpoints(&key.namespace, name))
         } else {
             state.slices.end(|name| cached_slices(index, key).iter().find(|slice| slice.name == *name))
@@ -221,7 +249,7 @@ impl State {
     /// Drops the state of a key if its Service no longer exists, its overlays are empty and no Endpoints object awaits deletion.
     pub(crate) fn forget_if_unused(&mut self, key: &Key) {
         let is_unused = |state: &KeyState| {
-            let awaits_cleanup = state.is_orphaned && key.controller == Controller::Endpoints;
+            let awaits_cleanup = state.is_orphaned && key.controller == ControllerId::Endpoints;
             state.slices.is_empty() && state.endpoints.is_empty() && !awaits_cleanup
         };
         if self.index.service(&key.namespace, &key.name).is_none()

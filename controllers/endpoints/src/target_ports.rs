@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use service_controllers_runtime::controller::Controller;
+use service_controller::controller::ControllerId;
 
 use crate::cache::{Pod, Port, Ports, Service, TargetPort};
 
@@ -39,8 +39,8 @@ pub(crate) fn warn_of_missing(service: &Service, pods: &[&Arc<Pod>]) {
         let names: Vec<String> =
             first.named_ports.iter().map(|port| format!("{}/{}", port.name, port.protocol.name())).collect();
         tracing::warn!(
-            target: Controller::Slices.names().target,
-            controller = Controller::Slices.name(),
+            target: ControllerId::Slices.names().target,
+            controller = ControllerId::Slices.name(),
             namespace = &*service.namespace,
             service = &*service.name,
             pod = &*first.name,

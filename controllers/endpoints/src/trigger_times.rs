@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt};
+use service_client::objects::metadata::Seconds;
+use service_client::text::Text;
 use smallvec::SmallVec;
 
-use crate::cache::{Pod, Seconds, Service};
-use crate::text::Text;
+use crate::cache::{Pod, Service};
 
 /// The creation time of a Service and the readiness transitions of its pods, as of its last plan.
 #[derive(Debug, Default)]

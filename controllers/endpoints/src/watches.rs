@@ -1,42 +1,76 @@
-//! Handles watch events. Each event updates the cache and enqueues the Services that it affects.
+//! Handles watch events. Each event updates the cache, and publishes the change with the Services that it affects.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use service_client::keys::OVER_CAPACITY;
 use service_client::objects::{
-    EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodDetails, PodWire, ServiceWire, SliceWire,
-    WatchedPod,
+    EndpointsWire, IdentityWire, Lenient, NodeWire, ObjectKind, PodDetails, PodWire, Read, ServiceWire,
+    SliceWire, Watched,
 };
 use service_client::text::Text;
-use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager};
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::effect::Effect;
-use service_controllers_runtime::index::endpoints::EndpointsObject;
-use service_controllers_runtime::index::pods::PodChange;
-use service_controllers_runtime::index::slices::ManagedSlice;
-use service_controllers_runtime::index::{NodeChange, PodUpdate, ServiceChange, SliceOwner};
-use service_controllers_runtime::reconcile::WorkItem;
-use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::report::trigger::Event;
+use service_client::watch::stream::WatchEvent;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::WorkItem;
+use service_controller::report::trigger::Event;
 
+use crate::cache::{self, Endpoint, Service, Slice, SliceManager};
+use crate::changes::{AffectedService, NodeEvent, PodEvent, ServiceEvent};
 use crate::endpointslice::plan::hints;
+use crate::index::effect::Effect;
+use crate::index::endpoints::EndpointsObject;
+use crate::index::pods::PodChange;
+use crate::index::slices::ManagedSlice;
+use crate::index::{NodeChange, PodUpdate, ServiceChange, SliceOwner};
 use crate::key_state::{KeyState, cached_slices};
-use crate::log;
 use crate::overlay::Observed;
 use crate::state::State;
 
 /// The controllers that turn pods into endpoints.
-const POD_CONTROLLERS: [Controller; 2] = [Controller::Slices, Controller::Endpoints];
+const POD_CONTROLLERS: [ControllerId; 2] = [ControllerId::Slices, ControllerId::Endpoints];
+
+/// Applies an event of a watch to the cache. `apply` stores an object, and returns whether it shows that the API server was restored.
+pub(crate) fn apply_event<K: Watched>(
+    state: &mut State,
+    event: WatchEvent<Lenient<K>>,
+    apply: fn(&mut State, K) -> bool,
+) {
+    let kind = K::KIND;
+    state.relists.observe(kind, &event);
+    state.log().event_arrives(kind, matches!(event, WatchEvent::ListBegins));
+    match event {
+        WatchEvent::ListBegins => state.index.list_begins(kind),
+        WatchEvent::Seen(Lenient { read: Read::Whole(object), .. }) => {
+            if apply(state, *object) {
+                state.relists.record_restore(kind);
+            }
+        }
+        WatchEvent::Seen(object) => {
+            let object = object.identity();
+            state.index.mark_undecodable(kind, &object.namespace, &object.name);
+        }
+        WatchEvent::Gone(object) => state.delete(kind, &object.identity()),
+        // The runtime reports the restore, and a list follows.
+        WatchEvent::Restored => {}
+        WatchEvent::ListEnds => {
+            state.finish_list(kind);
+            if state.relists.take_restore(kind) {
+                state.metrics.restored(kind);
+            }
+            state.relists.finish_list(kind);
+            state.release_work();
+        }
+    }
+}
 
 impl State {
-    pub(crate) fn apply_watched_pod(&mut self, watched: &WatchedPod) {
-        let PodWire { metadata, status, .. } = &watched.pod;
+    pub(crate) fn apply_watched_pod(&mut self, watched: &PodWire) {
+        let PodWire { metadata, status, .. } = watched;
         let old_details = self.relevant_details(&metadata.namespace, &metadata.name);
-        let change = self.index.apply_pod(&watched.pod);
-        self.index.apply_pod_details(watched);
-        // The decoder keeps only the Ready condition, so the type of the condition need not be checked.
-        let is_unready = status.conditions.iter().all(|ready| ready.status != "True");
+        let change = self.index.apply_pod(watched);
+        let details = watched.details();
+        self.index.apply_pod_details(watched, &details);
+        let is_unready = !status.conditions.iter().any(|c| c.r#type == "Ready" && c.status == "True");
         let version = metadata.resource_version.parse().unwrap_or(0);
         if is_unready || change.is_some() {
             let pod = (metadata.namespace.as_str(), metadata.name.as_str());
@@ -45,7 +79,7 @@ impl State {
         if is_unready {
             self.log().pod_is_unready(&metadata.namespace, &metadata.name, version);
         }
-        if self.index.options.relevant_details(Some(&watched.details)) != old_details {
+        if self.index.options.relevant_details(Some(&details)) != old_details {
             if let Some(change) = change.or_else(|| self.unchanged_pod(&metadata.namespace, &metadata.name)) {
                 self.pod_changed(&change, true);
             }
@@ -74,45 +108,46 @@ impl State {
         Some(PodUpdate { namespace, name, change: PodChange { old: pod.clone(), new: pod, services } })
     }
 
-    /// `may_remove` is whether the pod's details can make this change a removal, as when an unready pod is a kept endpoint.
     fn pod_changed(&mut self, PodUpdate { namespace, name, change }: &PodUpdate, may_remove: bool) {
-        for (service, joined_or_left) in &change.services {
-            let effect = if *joined_or_left {
-                let pods = self.index.namespace(namespace).map(|namespace| &namespace.pods);
-                Effect::of_moving(change, pods.is_some_and(|pods| pods.pod_of(service, name).is_some()))
-            } else {
-                Effect::of(change)
-            };
-            let urgency = match effect {
-                _ if may_remove => Some(Urgency::Removal),
-                Effect::None => continue,
-                // A new transition time alone changes no endpoint, so no reconcile is needed. The next plan reads that time.
-                Effect::TimestampOnly => None,
-                Effect::ReconcileOnly | Effect::Update => Some(Urgency::Update),
-                Effect::Removal => Some(Urgency::Removal),
-            };
-            for controller in POD_CONTROLLERS {
-                if self.running.contains(&controller) {
-                    let key = Key::new(controller, namespace, service);
-                    self.key_state(&key).pod_changed(name);
-                    let Some(urgency) = urgency else { continue };
-                    if *joined_or_left || wakes_upstream(change) {
-                        self.source_changed(&key);
-                    } else if self.key_state(&key).is_edited {
-                        continue;
-                    }
-                    let is_ready =
-                        effect == Effect::Update && change.new.as_ref().is_some_and(|pod| pod.ready);
-                    let mut item = WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
-                    item.is_first_endpoint = is_ready && !self.has_ready_endpoint(&item.key);
-                    self.work.push(item);
+        for controller in POD_CONTROLLERS {
+            if !self.running.contains(&controller) {
+                continue;
+            }
+            let mut services = Vec::new();
+            for (service, joined_or_left) in &change.services {
+                let effect = if *joined_or_left {
+                    let pods = self.index.namespace(namespace).map(|namespace| &namespace.pods);
+                    Effect::of_moving(change, pods.is_some_and(|pods| pods.pod_of(service, name).is_some()))
+                } else {
+                    Effect::of(change)
+                };
+                if effect == Effect::None && !may_remove {
+                    continue;
                 }
+                let key = Key::new(controller, namespace, service);
+                self.key_state(&key).pod_changed(name);
+                // A new transition time alone changes no endpoint, so no reconcile is needed. The next plan reads that time.
+                if effect == Effect::TimestampOnly && !may_remove {
+                    continue;
+                }
+                if *joined_or_left || wakes_upstream(change) {
+                    self.source_changed(&key);
+                } else if self.key_state(&key).is_edited {
+                    continue;
+                }
+                let is_ready = effect == Effect::Update && change.new.as_ref().is_some_and(|pod| pod.ready);
+                let is_first_endpoint = is_ready && !self.has_ready_endpoint(&key);
+                services.push(AffectedService { key, effect, may_remove, is_first_endpoint });
+            }
+            if !services.is_empty() {
+                let (name, old, new) = (name.clone(), change.old.clone(), change.new.clone());
+                self.feeds(controller).pods.publish(&PodEvent { name, old, new, services });
             }
         }
     }
 
     fn has_ready_endpoint(&self, key: &Key) -> bool {
-        if key.controller == Controller::Endpoints {
+        if key.controller == ControllerId::Endpoints {
             return self.index.endpoints(&key.namespace, &key.name).is_some_and(|object| object.ready > 0);
         }
         cached_slices(&self.index, key).iter().any(|slice| slice.endpoints.iter().any(Endpoint::is_ready))
@@ -128,7 +163,7 @@ impl State {
         let Some(node) = self.index.nodes.get(name).cloned() else { return };
         let mut change = self.index.delete_node(name);
         for service in std::mem::take(&mut change.services) {
-            if self.running.contains(&Controller::Slices) {
+            if self.running.contains(&ControllerId::Slices) {
                 self.index.assume_node(&service, &change.name, node.clone());
             }
         }
@@ -137,24 +172,19 @@ impl State {
 
     /// Endpoints objects do not depend on Nodes.
     fn node_changed(&mut self, change: &NodeChange) {
-        for (namespace, service) in &change.services {
-            let key = Key::new(Controller::Slices, namespace, service);
-            self.enqueue(WorkItem::new(key, Urgency::Now, Event::NodeChanged).about(Some(&change.name)));
-        }
-        // The hints of these Services depend on each zone's share of the CPU.
-        let mut with_hints: BTreeSet<Key> = change
-            .shares
-            .iter()
-            .map(|(namespace, service)| Key::new(Controller::Slices, namespace, service))
-            .collect();
+        let key = |(namespace, service): &(Text, Text)| Key::new(ControllerId::Slices, namespace, service);
+        let with_pods: Vec<Key> = change.services.iter().map(key).filter(|key| self.replan(key)).collect();
+        let mut with_hints: BTreeSet<Key> = change.shares.iter().map(key).collect();
         if change.affects_zones {
             for key in self.keys_with_overloaded_hints() {
                 self.source_changed(&key);
                 with_hints.insert(key);
             }
         }
-        for key in with_hints {
-            self.enqueue(WorkItem::new(key, Urgency::Now, Event::ZoneShares).about(Some(&change.name)));
+        let with_hints: Vec<Key> = with_hints.into_iter().filter(|key| self.replan(key)).collect();
+        if !with_pods.is_empty() || !with_hints.is_empty() {
+            let event = NodeEvent { name: change.name.clone(), with_pods, with_hints };
+            self.feeds(ControllerId::Slices).nodes.publish(&event);
         }
     }
 
@@ -178,32 +208,31 @@ impl State {
     fn service_changed(&mut self, change: &ServiceChange, version: u64) {
         self.log().service_changed(change, version);
         let ServiceChange { namespace, name, old, new } = change;
-        let item = |controller| {
-            let mut item =
-                WorkItem::new(Key::new(controller, namespace, name), Urgency::Now, Event::of_service(change));
-            item.detail =
-                old.as_ref().zip(new.as_ref()).and_then(|(old, new)| log::describe_change(old, new));
-            item
+        let publish = |state: &mut Self, key: Key| {
+            if state.replan(&key) {
+                let (old, new) = (old.clone(), new.clone());
+                state.feeds(key.controller).services.publish(&ServiceEvent { key, old, new });
+            }
         };
-        for item in POD_CONTROLLERS.map(item) {
-            let key = item.key.clone();
+        for controller in POD_CONTROLLERS {
+            let key = Key::new(controller, namespace, name);
             // A relist also returns the Services that have not changed.
             if old != new || !self.index.is_listing_services() {
                 self.source_changed(&key);
             }
             if old != new || self.keys.get(&key).is_some_and(KeyState::has_changes) {
-                self.enqueue(item);
+                publish(self, key.clone());
             }
             if let Some(state) = self.keys.get_mut(&key).filter(|_| new.is_none()) {
                 state.service_deleted();
             }
         }
-        let mirror = item(Controller::Mirrors);
-        let is_obsolete = !is_mirrored(new.as_ref()) && !cached_slices(&self.index, &mirror.key).is_empty();
+        let mirror = Key::new(ControllerId::Mirrors, namespace, name);
+        let is_obsolete = !is_mirrored(new.as_ref()) && !cached_slices(&self.index, &mirror).is_empty();
         if is_obsolete || is_mirrored(old.as_ref()) != is_mirrored(new.as_ref()) {
-            self.enqueue(mirror);
+            publish(self, mirror);
         } else {
-            self.forget_if_unused(&mirror.key);
+            self.forget_if_unused(&mirror);
         }
     }
 
@@ -230,8 +259,8 @@ impl State {
 
     fn slice_changed(&mut self, namespace: &Text, (manager, service): &SliceOwner, slice: &Observed) {
         let (managing_controller, other) = match manager {
-            SliceManager::Slices => (Controller::Slices, Controller::Mirrors),
-            SliceManager::Mirrors => (Controller::Mirrors, Controller::Slices),
+            SliceManager::Slices => (ControllerId::Slices, ControllerId::Mirrors),
+            SliceManager::Mirrors => (ControllerId::Mirrors, ControllerId::Slices),
         };
         let key = Key::new(managing_controller, namespace, service);
         if self.keys.get_mut(&key).map_or(slice.is_changed, |state| state.slices.observe(slice)) {
@@ -243,9 +272,7 @@ impl State {
         // too, because it removes its own endpoints once this slice has replaced them.
         let other = Key::new(other, namespace, service);
         if slice.is_changed && !cached_slices(&self.index, &other).is_empty() {
-            self.enqueue(
-                WorkItem::new(other, Urgency::Debounced, Event::SliceChanged).about(Some(&slice.name)),
-            );
+            self.slice_edited(other, &slice.name, false);
         }
     }
 
@@ -261,17 +288,17 @@ impl State {
         let is_restored = is_changed && old.as_ref().is_some_and(|old| old.version >= new.version);
         let is_older = old.is_some_and(|old| old.uid == new.uid && old.version > new.version);
         let (uid, version, is_terminating) = (new.uid.clone(), new.version, new.deleting);
-        let key = Key::new(Controller::Endpoints, &namespace, &name);
+        let key = Key::new(ControllerId::Endpoints, &namespace, &name);
         self.endpoints_changed(
             &key,
             &Observed { name, uid, version, is_gone: false, is_terminating, is_changed },
         );
         if is_restored && self.index.service(&namespace, &key.name).is_some() {
             self.source_changed(&key);
-            self.enqueue(WorkItem::new(key.clone(), Urgency::Debounced, Event::EndpointsChanged));
+            self.endpoints_edited(key.clone(), false);
         }
         if is_changed || is_new_version {
-            self.enqueue_mirror(key, Event::EndpointsChanged);
+            self.source_of_mirror_changed(key, false);
         }
         is_older
     }
@@ -283,11 +310,11 @@ impl State {
         self.forget_if_unused(key);
     }
 
-    fn enqueue_mirror(&mut self, key: Key, event: Event) {
-        let mirror = Key { controller: Controller::Mirrors, ..key };
+    fn source_of_mirror_changed(&mut self, key: Key, is_gone: bool) {
+        let mirror = Key { controller: ControllerId::Mirrors, ..key };
         let has_mirror = !cached_slices(&self.index, &mirror).is_empty();
         if has_mirror || is_mirrored(self.index.service(&mirror.namespace, &mirror.name)) {
-            self.enqueue(WorkItem::new(mirror, Urgency::Now, event));
+            self.endpoints_edited(mirror, is_gone);
         }
     }
 
@@ -322,7 +349,7 @@ impl State {
             }
             ObjectKind::Endpoints => {
                 if let Some(EndpointsObject { uid, .. }) = self.index.delete_endpoints(&namespace, &name) {
-                    let key = Key::new(Controller::Endpoints, &namespace, &name);
+                    let key = Key::new(ControllerId::Endpoints, &namespace, &name);
                     let object = Observed {
                         name,
                         uid,
@@ -332,7 +359,7 @@ impl State {
                         is_changed: true,
                     };
                     self.endpoints_changed(&key, &object);
-                    self.enqueue_mirror(key, Event::EndpointsDeleted);
+                    self.source_of_mirror_changed(key, true);
                 }
             }
             _ => {}
@@ -357,7 +384,7 @@ impl State {
         let keys: Vec<Key> =
             self.keys.iter_mut().filter_map(|(key, state)| needs_read(state).then(|| key.clone())).collect();
         for key in keys {
-            self.enqueue(WorkItem::new(key, Urgency::Now, Event::Time));
+            self.enqueue(WorkItem::now(key, Event::Time));
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Measures the process CPU time of a write, from the request bytes to the response, without a network.
-#![allow(missing_docs, clippy::unwrap_used)]
+#![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 

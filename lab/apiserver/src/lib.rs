@@ -8,8 +8,6 @@
 //!                                             |                                  |
 //!                                         machinery                        allocators::Allocations (allocated IPs and ports)
 //! ```
-//!
-//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
 #![cfg_attr(doc, doc(hidden))]
 

@@ -9,8 +9,6 @@
 //! ```text
 //! patch -> managed_fields -> decode -> protobuf -> schema
 //! ```
-//!
-//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
 #![cfg_attr(doc, doc(hidden))]
 

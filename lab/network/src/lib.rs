@@ -8,8 +8,6 @@
 //! host (192.168.10.50) -- bridge -- node (192.168.10.20) -- veth -- pod (10.244.1.2)
 //!                               \-- node (192.168.10.21) -- veth -- pod (10.244.2.2)
 //! ```
-//!
-//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
 #![cfg_attr(doc, doc(hidden))]
 #![cfg(target_os = "linux")]

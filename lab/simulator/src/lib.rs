@@ -1,8 +1,6 @@
 //! Simulated nodes, pods and workload controllers for the lab, and `lab --demo`.
 //!
 //! The simulator is an in-process client of [`service_lab_apiserver::local`]. It uses neither HTTP nor the store directly.
-//!
-//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
 #![cfg_attr(doc, doc(hidden))]
 

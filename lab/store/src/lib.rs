@@ -9,8 +9,6 @@
 //! Store::read  -> View -> State
 //! Watch::next_batch -> event log of one resource
 //! ```
-//!
-//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
 #![cfg_attr(doc, doc(hidden))]
 

@@ -2,8 +2,6 @@
 //!
 //! The commit comes from a macro because a build script would recompile the manager's library, and every test, after each commit. The macro
 //! is expanded only in `main.rs`.
-//!
-//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
 use std::{
     env,

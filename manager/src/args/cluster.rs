@@ -1,20 +1,7 @@
-//! The flags that locate the API server. Interactive commands find the server in the same way as kubectl.
-
-use std::path::PathBuf;
+//! The flags of a daemon's connection to the API server.
 
 use clap::Args;
 use service_client::protobuf::ContentType;
-
-/// Flags that select the API server, as in kubectl.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-pub(crate) struct ClusterArgs {
-    /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then `~/.kube/config`, then the pod's service account.
-    #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
-    pub(crate) kubeconfig: Option<PathBuf>,
-    /// Kubeconfig context to use. Defaults to the current context.
-    #[arg(long, env = "SCM_CONTEXT", value_name = "NAME")]
-    pub(crate) context: Option<String>,
-}
 
 /// The connection flags of `run`, `webhook` and `announce`.
 #[derive(Debug, Args)]

@@ -244,7 +244,10 @@ fn summary_entry(argument: &Arg, summary: &Summary) -> Option<(usize, &'static s
 
 /// Breaks each line of a text at spaces.
 fn wrap(text: &str, width: usize) -> String {
-    text.lines().flat_map(|line| crate::wrap::wrap(line, " ", width, width)).collect::<Vec<_>>().join("\n")
+    text.lines()
+        .flat_map(|line| service_commands::wrap::wrap(line, " ", width, width))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 #[cfg(test)]

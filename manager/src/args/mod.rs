@@ -1,57 +1,49 @@
 //! The command-line definition and its one-line usage errors. Flag values are validated here, before any command runs.
 
 mod announce;
-mod check;
 mod cluster;
-pub(crate) mod controllers;
+mod controllers;
 mod examples;
-mod explain;
 mod features;
 pub(crate) mod help;
 mod install_crds;
 mod lab;
-mod logs;
-mod output;
-mod probe;
 pub(crate) mod proxy;
-mod ranges;
 mod reference;
 mod run;
 mod service_ranges;
 mod shell;
-mod simulate;
 mod upstream;
 mod usage;
-mod verify;
 mod webhook;
 
 pub(crate) use announce::AnnounceArgs;
-pub(crate) use check::{CheckArgs, CheckFormat};
-pub(crate) use cluster::{ClusterArgs, ConnectionArgs};
-pub(crate) use controllers::{ControllerSelection, ControllersArg};
-pub(crate) use explain::{ExplainArgs, SubjectError, without_group};
-pub(crate) use features::{EndpointArgs, FeatureArgs, LoadBalancerArgs};
+pub(crate) use cluster::ConnectionArgs;
+pub(crate) use controllers::ControllersArg;
+pub(crate) use features::{FeatureArgs, LoadBalancerArgs};
 pub(crate) use install_crds::InstallCrdsArgs;
 pub(crate) use lab::{AllocationMode, LabArgs, LabError};
-pub(crate) use logs::{LineLevel, LinesFormat, LogsArgs};
-pub(crate) use output::{ColorMode, OutputFormat};
-pub(crate) use probe::ProbeArgs;
+use service_commands::check::args::CheckArgs;
+use service_commands::explain::args::ExplainArgs;
+use service_commands::flags::{ClusterArgs, OutputFormat};
+use service_commands::logs::args::LogsArgs;
+use service_commands::probe::args::ProbeArgs;
+use service_commands::ranges::args::RangesArgs;
+use service_commands::simulate::args::SimulateArgs;
+use service_commands::verify::args::VerifyArgs;
+
 pub use proxy::ProxyArgs;
 pub(crate) use proxy::{DetectLocalMode, ProxyFlag, RuleFormat};
-pub(crate) use ranges::RangesArgs;
 pub use reference::reference;
 pub use run::RunArgs;
 pub(crate) use run::{DiffArgs, LeaseArgs, LeaseError, RepairMode, ServingArgs, SyncArgs};
 pub(crate) use service_api::duration::GoDuration;
 pub(crate) use service_telemetry::args::{LogFormat, LoggingArgs};
 pub(crate) use shell::{CompletionArgs, ManArgs};
-pub(crate) use simulate::SimulateArgs;
 pub(crate) use usage::usage_error;
-pub(crate) use verify::{VerifyArgs, VerifyFormat};
 pub use webhook::WebhookArgs;
 
 use clap::{ArgMatches, FromArgMatches as _, Parser, Subcommand, parser::ValueSource};
-use service_api::labels::Selector;
 
 /// A Kubernetes Service control plane: address allocation, EndpointSlices, a node proxy, a layer 2 load balancer, and commands that explain them.
 #[derive(Debug, Parser)]
@@ -140,11 +132,6 @@ impl Command {
         }
         Ok(command)
     }
-}
-
-/// Parses a label selector in the syntax of kubectl's `-l`.
-fn selector(text: &str) -> Result<Selector, String> {
-    Selector::parse(text).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -1,12 +1,15 @@
 //! Handles command lines that were copied from kube-controller-manager. `run` accepts some of that program's flags for compatibility. For
 //! the other flags, this module suggests a corrected command.
 
-use std::{ffi::OsString, str::FromStr};
+use std::ffi::OsString;
+use std::str::FromStr;
 
-use clap::{Arg, ArgAction, Args, Command, error::ErrorKind};
-use service_controllers_runtime::controller::Controller;
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, Args, Command};
+use service_controller::controller::ControllerId;
+use service_controller::selection::{ControllerSelection, ENDPOINT_CONTROLLERS};
 
-use super::{ControllerSelection, DEFAULT_SECURE_PORT, controllers::ENDPOINT_CONTROLLERS};
+use super::DEFAULT_SECURE_PORT;
 
 /// The flags that must not be copied. A copied `--controllers` would disable the very controllers that this program should take over. The
 /// other flags would make both programs use the same port and Lease.
@@ -125,7 +128,7 @@ fn separate_from_upstream(flags: &mut Vec<String>) -> Vec<String> {
 
     let removed = flags.extract_if(.., |flag| FLAGS_NOT_TO_COPY.contains(&flag_name(flag)));
     let removed = removed.map(|flag| format!("'{}'", flag_name(&flag))).collect();
-    flags.push(format!("--controllers={}", ENDPOINT_CONTROLLERS.map(Controller::name).join(",")));
+    flags.push(format!("--controllers={}", ENDPOINT_CONTROLLERS.map(ControllerId::name).join(",")));
     if given_port == Some(DEFAULT_SECURE_PORT) {
         flags.push(format!("--secure-port={}", DEFAULT_SECURE_PORT + 1));
     }

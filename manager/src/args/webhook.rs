@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use service_allocation::webhook::server::SHUTDOWN_DELAY;
 use service_allocators::NodePortRange;
 use service_allocators::pools::{Share, ShareError};
-use service_controllers_allocation::webhook::server::SHUTDOWN_DELAY;
 
 use super::{ConnectionArgs, GoDuration, LoggingArgs, ServingArgs};
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
 use service_announcer::{AnnouncerMetrics, Settings, Timers, TimersError};
-use service_controllers_runtime::report::metrics::Metrics;
+use service_client::connect::{self, ClientHooks};
+use service_controller::report::metrics::Metrics;
+use service_controller::shutdown;
 use service_telemetry::process_metrics::ProcessMetrics;
 use service_telemetry::{
     admin::{self, Access, AdminState},
@@ -14,11 +16,7 @@ use service_telemetry::{
 };
 
 use super::CommandError;
-use crate::{
-    args::{AnnounceArgs, ServingArgs},
-    cluster::{self, ClientHooks},
-    shutdown,
-};
+use crate::args::{AnnounceArgs, ServingArgs};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AnnounceError {
@@ -62,8 +60,8 @@ async fn connect_and_serve(
     // The client counts its requests in `requests`, and notifies `renewed` when it reloads its credentials.
     let watched = ClientHooks { requests, renewed: Arc::clone(&settings.renewed) };
     let place =
-        cluster::ClusterLocation { file: args.kubeconfig, context: args.connection.context, server: None };
-    let client = cluster::connect(place, watched, args.connection.kube_api_content_type).await?;
+        connect::ClusterLocation { file: args.kubeconfig, context: args.connection.context, server: None };
+    let client = connect::connect(place, watched, args.connection.kube_api_content_type).await?;
     // During an update, the old and the new process share the port. Bind it only now, so that no request waits for this process to start.
     let ServingArgs { bind_address, secure_port, authorization_always_allow_paths, .. } = args.serving;
     let admin = admin::bind_shared(bind_address, secure_port, certificate.server_config()?)?;
@@ -74,7 +72,7 @@ async fn connect_and_serve(
         let port = admin.address().port();
         listeners.push(admin::bind_shared(Ipv4Addr::LOCALHOST.into(), port, certificate.server_config()?)?);
     }
-    tracing::info!(address = %admin.address(), "{}", service_controllers_runtime::report::format::LISTENING);
+    tracing::info!(address = %admin.address(), "{}", service_controller::report::format::LISTENING);
     listeners.push(admin);
     let metrics = Arc::new(RwLock::new(registry));
     let access = Arc::new(Access::new(client.clone(), authorization_always_allow_paths));

@@ -4,22 +4,19 @@
 //! ServicePools.
 
 use prometheus_client::registry::Registry;
+use service_allocation::{self as allocation, load_balancer};
 use service_allocators::{NodePortRange, PortSharing};
-use service_controllers::runtime::{ControllerSet, Settings};
-use service_controllers_allocation::{allocation, load_balancer};
-use service_controllers_health as health;
-use service_controllers_runtime::controller::Controller;
+use service_controller::controller::ControllerId;
+use service_controller::selection::{ControllerSelection, ENDPOINT_CONTROLLERS, LAB_ONLY};
+use service_endpoints::health;
 
-use crate::args::controllers::{ENDPOINT_CONTROLLERS, LAB_ONLY};
-use crate::args::{ControllerSelection, FeatureArgs, RepairMode, SyncArgs};
-
-/// Shadow mode's history does not need these resources, and the role `view` does not include them.
-pub(super) const OPTIONAL_IN_SHADOW: &[&str] = &["nodes", "servicecidrs", "ipaddresses"];
+use crate::args::{FeatureArgs, RepairMode, SyncArgs};
+use crate::controllers::{ControllerSet, Settings};
 
 /// Builds the settings from the flags that `run`, `lab` and `diff` have in common.
 pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Settings {
     Settings {
-        controllers: selection.enabled().filter(|enabled| Controller::UPSTREAM.contains(enabled)).collect(),
+        controllers: selection.enabled().filter(|enabled| ControllerId::UPSTREAM.contains(enabled)).collect(),
         max_endpoints_per_slice: sync.max_endpoints_per_slice.get().into(),
         mirroring_max_endpoints_per_subset: sync.mirroring_max_endpoints_per_subset.get().into(),
         concurrent_service_endpoint_syncs: sync.concurrent_service_endpoint_syncs.get().into(),
@@ -42,7 +39,7 @@ pub(super) fn ledger_settings(
     sharing: PortSharing,
 ) -> allocation::Settings {
     allocation::Settings {
-        controllers: selection.enabled().filter(|enabled| Controller::LEDGER.contains(enabled)).collect(),
+        controllers: selection.enabled().filter(|enabled| ControllerId::LEDGER.contains(enabled)).collect(),
         node_ports,
         sharing,
         ..allocation::Settings::default()
@@ -69,31 +66,37 @@ pub(super) fn build_set(
     let mut set = ControllerSet::new(settings);
     set.endpoint_options = features.endpoints.options();
     set.ledger = Some(ledger).filter(|ledger| !ledger.controllers.is_empty());
-    set.load_balancer = selection.enables(Controller::LoadBalancer).then(|| load_balancer::Settings {
-        class: features.load_balancer.class(),
-        metallb_namespace: features.load_balancer.metallb_namespace(),
-        metrics: load_balancer::LoadBalancerMetrics::register(registry),
-    });
-    set.health = selection.enables(Controller::EndpointHealth).then(|| {
+    if selection.enables(ControllerId::LoadBalancer) {
+        let settings = load_balancer::Settings {
+            class: features.load_balancer.class(),
+            metallb_namespace: features.load_balancer.metallb_namespace(),
+            metrics: load_balancer::LoadBalancerMetrics::register(registry),
+        };
+        set.optional
+            .push((ControllerId::LoadBalancer, Box::new(|runtime| load_balancer::add_to(runtime, settings))));
+    }
+    if selection.enables(ControllerId::EndpointHealth) {
         let cidrs = features.health_check_cidrs();
         if cidrs.is_empty() {
             tracing::warn!("--health-check-cidrs is empty, so endpoint-health-controller probes no address");
         }
-        health::Settings { cidrs, metrics: health::HealthMetrics::register(registry) }
-    });
+        let settings = health::Settings { cidrs, metrics: health::HealthMetrics::register(registry) };
+        set.optional
+            .push((ControllerId::EndpointHealth, Box::new(|runtime| health::add_to(runtime, settings))));
+    }
     set
 }
 
 /// Logs the controllers of this process. Warns if `--controllers` seems to have been copied from kube-controller-manager.
 pub(super) fn log_enabled(set: &ControllerSet, selection: &ControllerSelection) {
     let enabled = set.enabled().into_iter().filter(|controller| selection.enables(*controller));
-    let names: Vec<&str> = enabled.map(Controller::name).collect();
+    let names: Vec<&str> = enabled.map(ControllerId::name).collect();
     tracing::info!(controllers = names.join(","), "enabled controllers");
 
     let publishes_endpoints = ENDPOINT_CONTROLLERS.into_iter().any(|id| selection.enables(id));
     if !publishes_endpoints
         && !selection.enables_extension()
-        && selection.entry(Controller::Cidrs.name()) != Some(true)
+        && selection.entry(ControllerId::Cidrs.name()) != Some(true)
     {
         tracing::warn!(
             "--controllers enables no endpoint controller, so this process publishes no endpoints; \

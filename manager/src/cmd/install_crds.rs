@@ -13,13 +13,12 @@ use kube::{
 };
 use semver::Version;
 use service_api::crds;
+use service_client::connect::{self, ClientHooks, ClusterError};
 use service_client::error::with_causes;
+use service_commands::cluster;
 use tokio::time::{sleep, timeout};
 
-use crate::{
-    args::InstallCrdsArgs,
-    cluster::{self, ClientHooks, ClusterError},
-};
+use crate::args::InstallCrdsArgs;
 
 /// The annotation that records which release applied a CRD.
 const INSTALLED_BY: &str = "service-control-plane.io/installed-by-version";
@@ -53,7 +52,7 @@ fn describe(name: &str, error: &kube::Error) -> String {
 }
 
 pub(crate) async fn run(args: &InstallCrdsArgs) -> Result<(), InstallError> {
-    let api = Api::all(cluster::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?);
+    let api = Api::all(connect::connect_as_kubectl(&args.cluster, ClientHooks::default()).await?);
     // The load balancer's CRD is installed separately, because each component's ServiceAccount may write only that component's CRDs.
     let definitions =
         if args.load_balancer { vec![crds::load_balancer_definition()] } else { crds::definitions().into() };

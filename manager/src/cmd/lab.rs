@@ -1,48 +1,39 @@
 //! `lab`: starts the embedded API server and its controllers, and prints how to connect to it.
 
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use http::{Request, header};
 use ipnet::IpNet;
-use kube::{Api, Client, api::PostParams};
+use kube::api::PostParams;
+use kube::{Api, Client};
 use prometheus_client::registry::Registry;
 use service_allocators::NodePortRange;
-use service_api::{address::Family, crds};
-use service_controllers_runtime::controller::Controller;
-use service_lab_apiserver::{
-    http::auth::Token,
-    registry::{self, Allocation},
-    server::{self, Bound, Controllers, LabConfig},
+use service_api::address::Family;
+use service_api::crds;
+use service_commands::explain::ClusterExplainer;
+use service_controller::controller::ControllerId;
+use service_controller::selection::{
+    ENDPOINT_CONTROLLERS, GARBAGE_COLLECTOR, NAMESPACE, ROOT_CA, SERVICE_ACCOUNT,
 };
-use service_lab_simulator::{
-    self as simulator,
-    demo::{self, Access, LoadBalancers},
-    nodes,
-};
+use service_controller::shutdown;
+use service_lab_apiserver::http::auth::Token;
+use service_lab_apiserver::registry::{self, Allocation};
+use service_lab_apiserver::server::{self, Bound, Controllers, LabConfig};
+use service_lab_simulator::demo::{self, Access, LoadBalancers};
+use service_lab_simulator::{self as simulator, nodes};
 use service_telemetry::trace;
-use service_web_ui::{Reconciles, WebUi};
+use service_web::{Reconciles, WebUi};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-use super::{
-    CommandError, controllers,
-    explain::ClusterExplainer,
-    lab_demo::Demo,
-    lab_network,
-    private_directory::{self, PrivateDirectory},
-};
-use crate::{
-    args::{
-        AllocationMode, LabArgs,
-        controllers::{ENDPOINT_CONTROLLERS, GARBAGE_COLLECTOR, NAMESPACE, ROOT_CA, SERVICE_ACCOUNT},
-    },
-    shutdown, web_ui,
-};
+use super::lab_demo::Demo;
+use super::private_directory::{self, PrivateDirectory};
+use super::{CommandError, controllers, lab_network};
+use crate::args::{AllocationMode, LabArgs};
+use crate::web_ui;
 
 /// How long the lab's controllers wait before they remove a terminating ServiceCIDR that is no longer in use.
 const SERVICE_CIDR_GRACE: Duration = Duration::from_secs(1);
@@ -61,7 +52,7 @@ const WORKLOADS: [(&str, &str); 5] = [
 /// Runs the lab until a signal arrives.
 pub(super) async fn run(mut args: LabArgs) -> Result<(), CommandError> {
     let reconciles = Reconciles::default();
-    trace::start(&args.logging, args.demo, Some(&reconciles))?;
+    trace::start(&args.logging, args.demo, Some(service_web::lines::layer(reconciles.clone())))?;
     args.check()?;
     let token = args.token()?;
     extend_star(&mut args);
@@ -75,7 +66,7 @@ pub(super) async fn run(mut args: LabArgs) -> Result<(), CommandError> {
     let requested_nodes = nodes::simulated_nodes(&nodes(&args), &families(lab_server.service_cidrs()))?;
     let simulated_nodes = resumed_nodes(&args, &lab_server).unwrap_or(requested_nodes);
     let node_count = simulated_nodes.len();
-    let has_load_balancers = args.controllers.selection.enables(Controller::LoadBalancer);
+    let has_load_balancers = args.controllers.selection.enables(ControllerId::LoadBalancer);
     if has_load_balancers || args.controllers.selection.has_star() {
         install_pool_definition(client(&lab_server)).await;
     }
@@ -99,7 +90,7 @@ pub(super) async fn run(mut args: LabArgs) -> Result<(), CommandError> {
     };
     let (api, client) = (lab_server.api(), client(&lab_server));
     let web_ui = web_ui(&args, &lab_server, client.clone(), reconciles.clone(), shutdown.clone());
-    lab_server.mount(web_ui::ROOT, web_ui.router());
+    lab_server.mount(service_web::ROOT, web_ui.router());
     print_connection_info(&args, node_count, &lab_server, &location.file, &web_ui);
     // A link to the web UI can be used only once, so the demo prints a new link at its end.
     let demo_link = args.demo.then(|| web_ui.link(&lab_server.url(), lab_server.token().reveal()));
@@ -149,9 +140,9 @@ pub(super) async fn run(mut args: LabArgs) -> Result<(), CommandError> {
 /// the demo. It adds a condition to every LoadBalancer Service, which would make the lab differ from a plain cluster.
 fn extend_star(args: &mut LabArgs) {
     let selection = &mut args.controllers.selection;
-    selection.extend_star([Controller::PortRanges, Controller::Pools]);
-    selection.extend_star((args.allocation == AllocationMode::Reconcile).then_some(Controller::Allocation));
-    selection.extend_star(args.demo.then_some(Controller::LoadBalancer));
+    selection.extend_star([ControllerId::PortRanges, ControllerId::Pools]);
+    selection.extend_star((args.allocation == AllocationMode::Reconcile).then_some(ControllerId::Allocation));
+    selection.extend_star(args.demo.then_some(ControllerId::LoadBalancer));
 }
 
 /// Makes the API server warn about objects that this lab stores but does not act on. Each warning names the flag that enables the missing
@@ -165,7 +156,7 @@ fn warn_about_inactive_kinds(args: &LabArgs, node_count: usize, registry: &regis
     }
     // If the user selected the controllers explicitly, load-balancer-controller may be running in another process, so there is no warning.
     let selection = &args.controllers.selection;
-    if selection.has_star() && !args.demo && selection.entry(Controller::LoadBalancer.name()).is_none() {
+    if selection.has_star() && !args.demo && selection.entry(ControllerId::LoadBalancer.name()).is_none() {
         let warning = "this lab does not assign load balancer addresses; start it with \
                        --controllers='*,load-balancer-controller'";
         registry.warn_on_create(crds::GROUP, "loadbalancerpools", warning);
@@ -216,7 +207,7 @@ fn web_ui(
     reconciles: Reconciles,
     shutdown: CancellationToken,
 ) -> WebUi {
-    let settings = service_web_ui::Settings {
+    let settings = service_web::Settings {
         title: format!("lab on {}", lab_server.address()),
         node_ports: lab_server.node_ports(),
         hosts: Vec::new(),
@@ -321,7 +312,7 @@ fn print_connection_info(
         println!("This lab has no nodes, so workloads get no pods. Add --nodes 3, or try --demo.");
     }
     if !args.demo && ENDPOINT_CONTROLLERS.into_iter().all(|each| args.controllers.selection.enables(each)) {
-        let disabled = ENDPOINT_CONTROLLERS.map(Controller::name).join(",-");
+        let disabled = ENDPOINT_CONTROLLERS.map(ControllerId::name).join(",-");
         println!(
             "This lab publishes endpoints itself. To let `run` publish them instead, add --controllers='*,-{disabled}'."
         );
@@ -377,7 +368,7 @@ mod tests {
         lab: LabArgs,
     }
 
-    fn is_enabled(line: &str, controller: Controller) -> bool {
+    fn is_enabled(line: &str, controller: ControllerId) -> bool {
         let mut args = parse::<CommandLine>(line.split(' ')).unwrap().lab;
         extend_star(&mut args);
         args.controllers.selection.enables(controller)
@@ -393,7 +384,7 @@ mod tests {
         #[case] runs: bool,
     ) {
         let line = format!("lab --allocation=reconcile --controllers={selection}");
-        assert_eq!(is_enabled(&line, Controller::Allocation), runs);
+        assert_eq!(is_enabled(&line, ControllerId::Allocation), runs);
     }
 
     #[rstest::rstest]
@@ -403,8 +394,8 @@ mod tests {
     #[case("lab --demo --controllers=*,-load-balancer-controller", false)]
     #[case("lab --demo --controllers=none", false)]
     fn load_balancer_controller_runs_by_name_or_in_the_demo(#[case] line: &str, #[case] runs: bool) {
-        assert_eq!(is_enabled(line, Controller::LoadBalancer), runs);
-        assert!(!is_enabled(line, Controller::EndpointHealth));
+        assert_eq!(is_enabled(line, ControllerId::LoadBalancer), runs);
+        assert!(!is_enabled(line, ControllerId::EndpointHealth));
     }
 
     #[test]

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use service_controllers_runtime::controller::Controller;
+use service_commands::flags::ColorMode;
+use service_commands::logs::drawing;
+use service_commands::paint::{Paint, Style};
+use service_controller::controller::ControllerId;
 use service_history::captured::CapturedLine;
 use service_history::logs::Line;
 use service_history::timeline::{Builder, LogLine};
 use service_lab_apiserver::registry::verbs::Api;
 use service_lab_simulator::demo::{self, Access, DemoError, LoadBalancers};
-use service_web_ui::Reconciles;
+use service_web::Reconciles;
 
-use super::logs::drawing;
-use crate::args::{ColorMode, LabArgs};
-use crate::paint::{Paint, Style};
+use crate::args::LabArgs;
 
 /// The number of rows in the timeline: three pods, and a fourth pod that replaces one of them.
 const TIMELINE_ROWS: usize = 4;
@@ -37,7 +38,7 @@ impl Demo<'_> {
     pub(super) async fn run(self, api: &Arc<Api>) -> Result<(), DemoError> {
         let mut out = io::stdout();
         let announced = demo::tour(api, self.access, self.load_balancers, &mut out).await?;
-        if self.args.controllers.selection.enables(Controller::Slices) {
+        if self.args.controllers.selection.enables(ControllerId::Slices) {
             tokio::time::sleep(PAUSE_BEFORE_TIMELINE).await;
             self.show_log(&mut out)?;
             // A single node has no room for the many pods of this step, and with --network each pod would be a process.
@@ -54,7 +55,7 @@ impl Demo<'_> {
         let lines: Vec<Line> = captured
             .iter()
             .map(CapturedLine::to_line)
-            .filter(|line| line.field("controller") == Some(Controller::Slices.name()))
+            .filter(|line| line.field("controller") == Some(ControllerId::Slices.name()))
             .filter(|line| line.object().as_deref() == Some("demo/hello"))
             .collect();
         let mut builder = Builder::new("demo", "hello");

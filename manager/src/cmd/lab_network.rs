@@ -15,7 +15,7 @@ use service_lab_apiserver::{
 };
 use service_lab_network::{Fabric, Namespace, NetworkError, NodeAddresses, Pods, Settings};
 use service_lab_simulator::nodes::{self, ProbeRequest, ProbeResult, Prober, SimulatedNode, simulated_node};
-use service_nodeproxy::{
+use service_proxy::{
     agent,
     config::{LocalTraffic, RuleSettings},
 };

@@ -2,31 +2,31 @@
 
 #[cfg_attr(not(target_os = "linux"), path = "announce_unsupported.rs")]
 mod announce;
-mod check;
-mod components;
 mod controllers;
-mod explain;
 mod install_crds;
 mod lab;
 mod lab_demo;
 #[cfg_attr(not(target_os = "linux"), path = "lab_network_unsupported.rs")]
 mod lab_network;
-mod logs;
 #[cfg(target_os = "linux")]
 mod node_proxy;
 mod private_directory;
-mod probe;
 mod proxy;
-mod ranges;
 mod run;
 mod shadow;
 mod shell;
-mod simulate;
-mod verify;
 mod webhook;
 
 use std::io;
 
+use service_client::connect::ClusterError;
+use service_commands::check::args::CheckArgs;
+use service_commands::explain::args::ExplainArgs;
+use service_commands::probe::args::ProbeArgs;
+use service_commands::ranges::args::RangesArgs;
+use service_commands::simulate::args::SimulateArgs;
+use service_commands::verify::args::VerifyArgs;
+use service_commands::{check, explain, logs, probe, ranges, simulate, verify};
 use service_lab_apiserver::server::BuildError;
 use service_lab_simulator::{demo::DemoError, nodes::SettingsError};
 use service_lab_store::StoreError;
@@ -36,14 +36,7 @@ use service_telemetry::{
     trace::{self, TraceError},
 };
 
-use crate::{
-    args::{
-        CheckArgs, Command, DiffArgs, ExplainArgs, LabError, LeaseError, ProbeArgs, RangesArgs, SimulateArgs,
-        VerifyArgs,
-    },
-    cluster::ClusterError,
-    objects::dump::DumpError,
-};
+use crate::args::{Command, DiffArgs, LabError, LeaseError};
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +74,7 @@ pub(crate) enum CommandError {
     #[error(transparent)]
     Tls(#[from] CertificateError),
     /// The API server cannot be used.
-    #[error("{}", crate::cluster::with_next_step(.0))]
+    #[error("{}", service_commands::cluster::with_next_step(.0))]
     Cluster(#[from] ClusterError),
     /// The controllers stopped with an error.
     #[error(transparent)]
@@ -89,12 +82,12 @@ pub(crate) enum CommandError {
     /// The proxy failed.
     #[error(transparent)]
     Proxy(#[from] proxy::ProxyError),
-    /// Objects cannot be listed.
+    /// `ranges` failed.
     #[error(transparent)]
-    List(#[from] ranges::ListError),
-    /// Input files cannot be read.
+    Ranges(#[from] ranges::RangesError),
+    /// `logs` failed.
     #[error(transparent)]
-    Dump(#[from] DumpError),
+    Logs(#[from] logs::LogsError),
     /// `check` could not check everything.
     #[error(transparent)]
     Check(#[from] check::CheckError),
@@ -128,12 +121,6 @@ pub(crate) enum CommandError {
     /// The lab's network cannot be created.
     #[error(transparent)]
     Network(#[from] lab_network::LabNetworkError),
-    /// A log cannot be read.
-    #[error(transparent)]
-    Logs(#[from] logs::ReadError),
-    /// `logs` cannot find the logs or the objects to show.
-    #[error(transparent)]
-    Select(#[from] logs::SelectError),
     /// The tracing configuration is invalid.
     #[error(transparent)]
     Tracing(#[from] TracingError),

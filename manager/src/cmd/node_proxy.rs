@@ -6,7 +6,7 @@ use std::{error::Error, io, path::Path, process::Stdio, thread, time::Duration};
 use kube::Client;
 use serde_json::json;
 use service_lab_network::Namespace;
-use service_nodeproxy::agent;
+use service_proxy::agent;
 use tokio::{process::Command, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
@@ -139,7 +139,7 @@ impl ProxyLauncher {
 /// Converts these settings to a KubeProxyConfiguration.
 pub(super) fn configuration(settings: &agent::Settings) -> serde_json::Value {
     let networks: Vec<String> = match &settings.rules.local_traffic {
-        service_nodeproxy::config::LocalTraffic::ClusterCidrs(networks) => {
+        service_proxy::config::LocalTraffic::ClusterCidrs(networks) => {
             networks.iter().map(ToString::to_string).collect()
         }
         _ => Vec::new(),

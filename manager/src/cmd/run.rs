@@ -6,10 +6,13 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
+use service_allocation::Gauges;
 use service_allocators::PortSharing;
-use service_controllers::shadow::Differences;
-use service_controllers_allocation::allocation::Gauges;
-use service_controllers_runtime::{
+use service_client::connect::{self, ClientHooks};
+use service_commands::explain::ClusterExplainer;
+use service_commands::shadow::Differences;
+use service_controller::shutdown;
+use service_controller::{
     lease::Candidate,
     report::{
         log::FailureLog,
@@ -22,19 +25,17 @@ use service_telemetry::{
     admin::{self, Access, AdminState, Certificate},
     otlp, trace,
 };
-use service_web_ui::{Reconciles, WebUi};
+use service_web::{Reconciles, WebUi};
 
-use super::{CommandError, controllers, explain::ClusterExplainer, lab::connect_address, shadow};
-use crate::{
-    args::{LeaseArgs, RunArgs, ServingArgs},
-    cluster::{self, ClientHooks},
-    shutdown, web_ui,
-};
+use super::lab::connect_address;
+use super::{CommandError, controllers, shadow};
+use crate::args::{LeaseArgs, RunArgs, ServingArgs};
+use crate::web_ui;
 
 /// Runs the controllers until a signal arrives or the Lease is lost.
 pub(super) async fn run(args: RunArgs) -> Result<(), CommandError> {
     let reconciles = args.page.then(Reconciles::default);
-    let verbosity = trace::start(&args.logging, false, reconciles.as_ref())?;
+    let verbosity = trace::start(&args.logging, false, reconciles.clone().map(service_web::lines::layer))?;
     let RunArgs { connection, upstream, features, .. } = &args;
     args.lease.check()?;
     controllers::warn_about_foreign_controllers(&args.controllers.selection);
@@ -46,14 +47,14 @@ pub(super) async fn run(args: RunArgs) -> Result<(), CommandError> {
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let tls = certificate.server_config_with(|suite| upstream.allows_in_tls12(suite))?;
     let admin = admin::bind(bind_address, secure_port, tls).await?;
-    tracing::info!(address = %admin.address(), "{}", service_controllers_runtime::report::format::LISTENING);
+    tracing::info!(address = %admin.address(), "{}", service_controller::report::format::LISTENING);
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
     settings.metrics = Metrics::register(&mut registry);
     if args.shadow {
         settings.metrics.watches().health().expect_missing_kinds();
-        settings.failures = Arc::new(FailureLog::with_optional(controllers::OPTIONAL_IN_SHADOW));
+        settings.failures = Arc::new(FailureLog::with_optional(service_commands::shadow::OPTIONAL_IN_SHADOW));
     } else {
         // Only `--withdraw-unreachable-nodes` watches Leases.
         settings.failures = Arc::new(FailureLog::with_optional(&["leases"]));
@@ -62,13 +63,13 @@ pub(super) async fn run(args: RunArgs) -> Result<(), CommandError> {
     let watched =
         ClientHooks { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
     let server = upstream.master.clone().filter(|address| !address.is_empty());
-    let place = cluster::ClusterLocation {
+    let place = connect::ClusterLocation {
         file: args.kubeconfig.clone(),
         context: connection.context.clone(),
         server,
     };
     let client = tokio::select! {
-        client = cluster::connect(place, watched, connection.kube_api_content_type) => client?,
+        client = connect::connect(place, watched, connection.kube_api_content_type) => client?,
         () = shutdown.cancelled() => return Ok(()),
     };
     settings.metrics.requests().export_failures();
@@ -97,8 +98,8 @@ pub(super) async fn run(args: RunArgs) -> Result<(), CommandError> {
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
     let web_ui = reconciles.map(|reconciles| {
-        tracing::info!(url = %format!("https://{}{}/", connect_address(admin.address()), web_ui::ROOT), "serving the web UI");
-        let settings = service_web_ui::Settings {
+        tracing::info!(url = %format!("https://{}{}/", connect_address(admin.address()), service_web::ROOT), "serving the web UI");
+        let settings = service_web::Settings {
             title: cluster_title(&args),
             node_ports: args.ledger.service_node_port_range,
             hosts: args.page_hosts.clone(),
@@ -128,7 +129,7 @@ pub(super) async fn run(args: RunArgs) -> Result<(), CommandError> {
     tokio::spawn(certificate.keep_fresh());
     if !args.shadow {
         let enabled = move |controller| settings.controllers.contains(&controller);
-        tokio::spawn(service_controllers::overlap::warn_once(
+        tokio::spawn(crate::controllers::overlap::warn_once(
             client.clone(),
             enabled,
             args.kubeconfig.is_none(),

@@ -9,26 +9,25 @@ use std::{
     time::Duration,
 };
 
+use crate::controllers::{ControllerSet, Settings};
 use kube::Client;
 use prometheus_client::{encoding::text::encode, registry::Registry};
 use serde_json::json;
 use service_allocators::PortSharing;
-use service_client::source::printable;
-use service_controllers::runtime::{ControllerSet, Settings};
-use service_controllers::shadow::{Differences, Withheld, explain};
-use service_controllers_diagnostics::words::counted;
-use service_controllers_runtime::report::metrics::Metrics;
+use service_client::connect::{self, ClientHooks};
+use service_client::terminal::printable;
+use service_commands::flags::OutputFormat;
+use service_commands::output::{format_output, to_stdout};
+use service_commands::progress::Progress;
+use service_commands::shadow::{Differences, Withheld, explain};
+use service_controller::report::metrics::Metrics;
+use service_controller::shutdown;
+use service_findings::words::counted;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{CommandError, controllers};
-use crate::{
-    args::{DiffArgs, LogFormat, OutputFormat},
-    cluster::{self, ClientHooks},
-    output::{format_output, to_stdout},
-    progress::Progress,
-    shutdown,
-};
+use crate::args::{DiffArgs, LogFormat};
 
 /// How often lasting differences are logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +60,7 @@ async fn compare_and_print(args: &DiffArgs) -> Result<(), CommandError> {
     let set = controller_set(args, &mut registry);
     let Settings { metrics, renewed, .. } = &set.settings;
     let watched = ClientHooks { requests: metrics.requests().clone(), renewed: Arc::clone(renewed) };
-    let client = cluster::connect_as_kubectl(&args.cluster, watched).await?;
+    let client = connect::connect_as_kubectl(&args.cluster, watched).await?;
     let differences = Differences::new(&mut registry, args.shadow_grace.0);
     compare(set, &differences, &client).await?;
 

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::CommandFactory as _;
+use clap::{Arg, ArgAction, Command, CommandFactory as _, ValueHint};
 
 use super::CommandError;
 use crate::{
@@ -23,7 +23,7 @@ pub(crate) struct ManError {
 
 /// Prints the completion script for a shell.
 pub(super) fn completion(args: CompletionArgs) -> Result<(), CommandError> {
-    let (mut script, mut command) = (Vec::new(), Cli::command());
+    let (mut script, mut command) = (Vec::new(), for_completion(Cli::command()));
     let name = command.get_name().to_owned();
     clap_complete::aot::generate(args.shell, &mut command, name, &mut script);
     match io::stdout().lock().write_all(&script) {
@@ -31,6 +31,24 @@ pub(super) fn completion(args: CompletionArgs) -> Result<(), CommandError> {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.map_err(CommandError::Output),
     }
+}
+
+/// Adapts the commands to completion. Without a hint, zsh completes a value with files, or even with the names of programs.
+fn for_completion(root: Command) -> Command {
+    const KINDS: [&str; 8] =
+        ["service", "pod", "endpointslice", "ip", "node-port", "servicecidr", "nodeportrange", "servicepool"];
+    let kind = |target: Arg| target.num_args(1).action(ArgAction::Set).value_parser(KINDS);
+    let with_hint = |arg: Arg| {
+        let lacks_hint = arg.get_action().takes_values() && arg.get_value_hint() == ValueHint::Unknown;
+        let is_file = arg.get_value_names().is_some_and(|names| names == ["FILE"]);
+        if lacks_hint {
+            arg.value_hint(if is_file { ValueHint::FilePath } else { ValueHint::Other })
+        } else {
+            arg
+        }
+    };
+    root.mut_subcommand("explain", |explain| explain.mut_arg("target", kind).arg(Arg::new("name")))
+        .mut_subcommands(|command| command.mut_args(with_hint))
 }
 
 /// Writes the manual pages.

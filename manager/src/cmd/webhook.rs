@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
-use service_controllers_allocation::ledger;
-use service_controllers_allocation::webhook::rotation::{CertificateRotator, Source};
-use service_controllers_allocation::webhook::{Replica, Settings, Webhook, WebhookMetrics, server};
-use service_controllers_runtime::readiness::Readiness;
-use service_controllers_runtime::report::metrics::WatchMetrics;
+use service_allocation::ledger;
+use service_allocation::webhook::rotation::{CertificateRotator, Source};
+use service_allocation::webhook::{Replica, Settings, Webhook, WebhookMetrics, server};
+use service_client::connect::{self, ClientHooks};
+use service_controller::readiness::Readiness;
+use service_controller::report::metrics::WatchMetrics;
+use service_controller::shutdown;
 use service_telemetry::process_metrics::ProcessMetrics;
 use service_telemetry::{
     admin::{self, Access, AdminState},
@@ -16,13 +18,9 @@ use service_telemetry::{
 };
 
 use super::CommandError;
-use crate::{
-    args::{ServingArgs, WebhookArgs},
-    cluster::{self, ClientHooks},
-    shutdown,
-};
+use crate::args::{ServingArgs, WebhookArgs};
 
-pub(super) use service_controllers_allocation::webhook::rotation::WebhookCertificateError;
+pub(super) use service_allocation::webhook::rotation::WebhookCertificateError;
 
 fn certificate_source(args: &WebhookArgs) -> Source {
     match (&args.serving.tls_cert_file, &args.serving.tls_private_key_file) {
@@ -49,15 +47,15 @@ pub(super) async fn run(args: WebhookArgs) -> Result<(), CommandError> {
     let (listener, address) =
         admin::listen_with_address(bind_address, args.webhook_port, "--webhook-port").await?;
     let certificate_rotator = CertificateRotator::start(certificate_source(&args))?;
-    tracing::info!(address = %admin.address(), "{}", service_controllers_runtime::report::format::LISTENING);
+    tracing::info!(address = %admin.address(), "{}", service_controller::report::format::LISTENING);
     tracing::info!(%address, "the webhook is listening");
-    let place = cluster::ClusterLocation {
+    let place = connect::ClusterLocation {
         file: args.kubeconfig.clone(),
         context: connection.context.clone(),
         server: None,
     };
     let client = tokio::select! {
-        client = cluster::connect(place, ClientHooks::default(), connection.kube_api_content_type) => client?,
+        client = connect::connect(place, ClientHooks::default(), connection.kube_api_content_type) => client?,
         () = signal.cancelled() => return Ok(()),
     };
     let mut registry = Registry::default();

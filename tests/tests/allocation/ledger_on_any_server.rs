@@ -3,7 +3,7 @@
 //! The environment selects the API server: the lab, kube-apiserver or a cluster.
 
 use serde_json::{Value, json};
-use service_controllers_allocation::ledger::IN_USE;
+use service_allocation::ledger::IN_USE;
 use service_tests::{
     eventually::eventually,
     servers::{

@@ -34,19 +34,18 @@ use kube::{Api, Client};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use service_controllers::runtime::{self, ControllerSet};
-use service_controllers_allocation::allocation::Settings;
-use service_controllers_runtime::controller::Controller;
+use service_allocation::Settings;
+use service_controller::controller::ControllerId;
+use service_controller_manager::controllers::{self as runtime, ControllerSet};
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::{LabConfig, Portless};
 use service_tests::faults::seeds::quick_or_full;
+use stored::{Stored, wait_until_consistent};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
-
-use stored::{Stored, wait_until_consistent};
 
 /// Opens an in-process lab API server that does not allocate cluster IPs or node ports itself.
 fn lab(cidrs: &[&str], ports: &str) -> Portless {
@@ -69,7 +68,7 @@ fn unauthenticated_router(lab: &Portless) -> axum::Router {
 }
 
 fn settings() -> Settings {
-    Settings { controllers: [Controller::Allocation].into(), ..Settings::default() }
+    Settings { controllers: [ControllerId::Allocation].into(), ..Settings::default() }
 }
 
 /// Runs only the controllers of the ledger, without an election or a rate limit.

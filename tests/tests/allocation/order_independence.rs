@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use http::{Method, Request};
 use kube::Client;
-use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use service_controllers::runtime;
-use service_controllers_allocation::allocation::Settings;
-use service_controllers_allocation::ledger::SERVICE_UID;
-use service_controllers_runtime::controller::Controller;
+use service_allocation::Settings;
+use service_allocation::ledger::SERVICE_UID;
+use service_controller::controller::ControllerId;
+use service_controller_manager::controllers as runtime;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
@@ -45,11 +47,11 @@ fn start(server: &Server, spawn: Spawn) -> Running {
 
 fn spawn_ledger(client: Client, stop: CancellationToken) {
     let controllers = [
-        Controller::Allocation,
-        Controller::Addresses,
-        Controller::NodePorts,
-        Controller::PortRanges,
-        Controller::Pools,
+        ControllerId::Allocation,
+        ControllerId::Addresses,
+        ControllerId::NodePorts,
+        ControllerId::PortRanges,
+        ControllerId::Pools,
     ];
     let settings = Settings { controllers: controllers.into(), ..settings() };
     tokio::spawn(crate::run_ledger(client, settings, stop));
@@ -58,7 +60,7 @@ fn spawn_ledger(client: Client, stop: CancellationToken) {
 fn spawn_cidrs(client: Client, stop: CancellationToken) {
     // The grace period runs on the wall clock, which is not paused.
     let settings = runtime::Settings {
-        controllers: [Controller::Cidrs].into(),
+        controllers: [ControllerId::Cidrs].into(),
         service_cidr_grace: Duration::ZERO,
         ..runtime::Settings::default()
     };

@@ -109,7 +109,7 @@ fn assert_section_lists(heading: &str, in_code: &BTreeSet<String>) {
 
 #[test]
 fn the_reference_lists_exactly_the_keys_that_the_program_logs() {
-    let constants = read(&root("controllers/runtime/src/report/format.rs"));
+    let constants = read(&root("runtime/controller/src/report/format.rs"));
     let files = SOURCES.iter().filter(|(name, _)| **name != "tests").flat_map(|(_, sources)| &sources.files);
     let mut found = BTreeSet::new();
     for file in files {

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod floors;
 mod log_keys;
 
 use std::{
@@ -17,31 +18,19 @@ use syn::{
     visit::{self, Visit},
 };
 
-const CRATES: &[&str] = &[
-    "allocators",
-    "announcer",
-    "api",
-    "client",
-    "controllers",
-    "controllers/allocation",
-    "controllers/diagnostics",
-    "controllers/endpoints",
-    "controllers/health",
-    "controllers/runtime",
-    "history",
-    "lab/apiserver",
-    "lab/machinery",
-    "lab/network",
-    "lab/simulator",
-    "lab/store",
-    "manager",
-    "manager/commit",
-    "nodeproxy",
-    "page",
-    "telemetry",
-    "tests",
-    "tls",
-];
+/// The folder of each member of the workspace.
+static CRATES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let manifest = fs::read_to_string(root("Cargo.toml")).unwrap();
+    let members = manifest.lines().find_map(|line| line.strip_prefix("members = ")).unwrap();
+    let expand = |member: &str| match member.strip_suffix('*') {
+        Some(parent) => fs::read_dir(root(parent))
+            .unwrap()
+            .map(|entry| format!("{parent}{}", entry.unwrap().file_name().display()))
+            .collect(),
+        None => vec![member.to_owned()],
+    };
+    members.split('"').skip(1).step_by(2).flat_map(expand).collect()
+});
 /// The crates that must be entirely pure. In the other crates, this rule applies only to modules named `plan`.
 const PURE: &[&str] = &["allocators", "api", "lab/machinery"];
 /// The crates and modules that pure code must not use, as path prefixes.
@@ -63,9 +52,13 @@ const IMPURE_ROOTS: &[&str] = &[
 const IMPURE_CALLS: &[&str] =
     &["Timestamp::now", "Zoned::now", "Instant::now", "SystemTime::now", "rand::rng", "rand::random"];
 
+fn crates() -> impl Iterator<Item = &'static str> {
+    CRATES.iter().map(String::as_str)
+}
+
 /// The files of each crate, and the Rust paths that they refer to. Parsing takes seconds, so the tests share the result.
 static SOURCES: LazyLock<BTreeMap<&str, Reader>> =
-    LazyLock::new(|| CRATES.iter().map(|name| (*name, Reader::read(&root(name)))).collect());
+    LazyLock::new(|| crates().map(|name| (name, Reader::read(&root(name)))).collect());
 
 /// One use of a Rust path: the module `from` refers to the path `to`. Both are relative to the crate root.
 #[derive(Clone)]
@@ -231,7 +224,7 @@ fn cycles<'a>(dependencies: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&
 #[test]
 fn the_modules_of_a_crate_have_no_dependency_cycles() {
     let mut found = Vec::new();
-    for name in CRATES {
+    for name in crates() {
         for (parent, dependencies) in dependencies(&SOURCES[name].references) {
             for (module, used) in cycles(&dependencies) {
                 let used: Vec<_> = used.into_iter().collect();
@@ -245,9 +238,9 @@ fn the_modules_of_a_crate_have_no_dependency_cycles() {
 #[test]
 fn decision_logic_is_pure() {
     let mut found = BTreeSet::new();
-    for name in CRATES {
+    for name in crates() {
         for Reference { from, to } in &SOURCES[name].references {
-            if !PURE.contains(name) && !from.iter().any(|module| module == "plan") {
+            if !PURE.contains(&name) && !from.iter().any(|module| module == "plan") {
                 continue;
             }
             let path = to.iter().map(|part| part.trim_start_matches(':')).collect::<Vec<_>>().join("::");
@@ -266,15 +259,6 @@ fn decision_logic_is_pure() {
     assert!(found.is_empty(), "decision modules that are not pure:\n{}", found.join("\n"));
 }
 
-#[test]
-fn every_crate_of_the_workspace_is_checked() {
-    let manifest = fs::read_to_string(root("Cargo.toml")).unwrap();
-    let members = manifest.lines().find_map(|line| line.strip_prefix("members = ")).unwrap();
-    let members: BTreeSet<&str> =
-        members.trim_matches(['[', ']']).split(", ").map(|member| member.trim_matches('"')).collect();
-    assert_eq!(members, CRATES.iter().copied().collect());
-}
-
 /// Collects the module folders that have a sibling `.rs` file of the same name.
 fn folders_with_a_sibling_rs_file(folder: &Path, found: &mut Vec<String>) {
     for entry in fs::read_dir(folder).unwrap() {
@@ -291,7 +275,7 @@ fn folders_with_a_sibling_rs_file(folder: &Path, found: &mut Vec<String>) {
 #[test]
 fn a_module_with_children_is_defined_in_mod_rs() {
     let mut found = Vec::new();
-    for name in CRATES {
+    for name in crates() {
         folders_with_a_sibling_rs_file(&root(name).join("src"), &mut found);
     }
     assert!(found.is_empty(), "a file has the same name as a sibling folder:\n{}", found.join("\n"));
@@ -330,23 +314,27 @@ fn starts_a_watch(path: &[String]) -> bool {
 #[test]
 fn only_the_client_crate_starts_watches() {
     let watches =
-        |name: &&str| SOURCES[name].references.iter().any(|reference| starts_a_watch(&reference.to));
-    assert_eq!(CRATES.iter().copied().filter(watches).collect::<Vec<_>>(), ["client"]);
+        |name: &&str| SOURCES[*name].references.iter().any(|reference| starts_a_watch(&reference.to));
+    assert_eq!(crates().filter(watches).collect::<Vec<_>>(), ["runtime/client"]);
 }
 
 #[test]
 fn every_watch_is_supervised() {
     let mut found = BTreeSet::new();
-    for name in CRATES.iter().filter(|name| **name != "client") {
+    for name in crates().filter(|name| *name != "runtime/client") {
         for Reference { to, .. } in &SOURCES[name].references {
             let path: Vec<&str> = to.iter().map(|part| part.trim_start_matches(':')).collect();
             if matches!(path[..], [.., "stream", "follow" | "events"]) {
-                found.insert(*name);
+                found.insert(name);
             }
         }
     }
     // The proxy is the exception: its event loop polls its watches itself, so they have no tasks to supervise.
-    assert_eq!(found, BTreeSet::from(["nodeproxy"]), "only the proxy may start a watch outside a `WatchSet`");
+    assert_eq!(
+        found,
+        BTreeSet::from(["node/proxy"]),
+        "only the proxy may start a watch outside a `WatchSet`"
+    );
 }
 
 /// Searches a folder recursively, and collects each module that has no `mod` declaration in its parent.
@@ -373,7 +361,7 @@ fn undeclared_modules(folder: &Path, found: &mut Vec<PathBuf>) {
 #[test]
 fn every_source_file_is_a_module() {
     let mut found = Vec::new();
-    for name in CRATES {
+    for name in crates() {
         undeclared_modules(&root(name).join("src"), &mut found);
     }
     assert!(found.is_empty(), "no `mod` item declares these files, so they are not compiled: {found:#?}");
@@ -399,7 +387,7 @@ fn included_files(folder: &Path, found: &mut Vec<PathBuf>) {
 fn every_published_crate_is_self_contained() {
     let license = fs::read(root("LICENSE")).unwrap();
     let mut checked = 0;
-    for name in CRATES.iter().filter(|name| **name != "tests") {
+    for name in crates().filter(|name| *name != "tests") {
         let folder = root(name).canonicalize().unwrap();
         assert!(
             fs::read(folder.join("LICENSE")).is_ok_and(|text| text == license),
@@ -407,7 +395,7 @@ fn every_published_crate_is_self_contained() {
         );
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
         // Only the documented libraries have a readme. They cannot use the repository's README, which links to files that a package lacks.
-        let readme = ["api", "allocators"].contains(name).then_some("readme");
+        let readme = ["api", "allocators"].contains(&name).then_some("readme");
         for key in ["description", "license"].into_iter().chain(readme) {
             assert!(manifest.lines().any(|line| line.starts_with(key)), "{name} has no {key}");
         }

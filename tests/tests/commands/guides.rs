@@ -113,6 +113,28 @@ fn the_commands_of_the_lab_log_and_install_guides_work() {
 
 #[test]
 #[ignore = "needs root, kubectl, helm and curl"]
+fn the_shadow_mode_of_the_cluster_guide_lists_an_outage_and_writes_nothing() {
+    let mut terminal = Terminal::open();
+    // This lab writes no slices, so a slice could only come from shadow mode.
+    terminal
+        .start_lab("service-controller-manager lab --controllers=namespace --kubeconfig-out lab.kubeconfig");
+    let setup =
+        "mkdir -p ~/.kube; cp lab.kubeconfig ~/.kube/config; kubectl create service clusterip web --tcp=80";
+    let (created, output) = terminal.run(setup);
+    assert!(created, "{output}");
+
+    let page = guide::page("on-a-cluster.md");
+    terminal.follow(guide::section(&page, "Try shadow mode first"));
+    guide::retry("the outage of default/web", || {
+        let (_, outages) = terminal.run("service-controller-manager logs --outages shadow.log");
+        (guide::shows(&outages, "default/web ... open"), outages)
+    });
+    let (listed, slices) = terminal.run("kubectl get endpointslices -o name");
+    assert!(listed && !slices.contains("web"), "{slices}");
+}
+
+#[test]
+#[ignore = "needs root, kubectl, helm and curl"]
 fn the_allocation_walkthrough() {
     Terminal::open().follow(guide::section(&guide::page("allocation.md"), "Walkthrough"));
 }

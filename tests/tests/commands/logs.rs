@@ -4,7 +4,7 @@
 use std::{fmt::Write as _, fs, process::Stdio};
 
 use serde_json::json;
-use service_controllers_runtime::report::format;
+use service_controller::report::format;
 use service_history::logs::find_lines;
 use service_tests::{
     cli::{guide::TIMEOUT, user::has},
@@ -465,10 +465,13 @@ async fn a_streamed_write_of_endpoints_is_printed_although_no_line_follows() {
 
 #[tokio::test]
 async fn an_object_can_be_named_as_kubectl_prints_it() {
-    let line = r#"2026-01-01T13:58:00Z  INFO wrote slices namespace="default" service="web" slices="web-x""#;
-    for object in ["Service/web", "endpointslice.discovery.k8s.io/web-x"] {
-        has(&logs(&["--object", object], &[line]).await.0, &["wrote slices"]);
+    let line = r#"2026-01-01T13:58:00Z  INFO wrote slices namespace="shop" service="web" left="a on n, b on n" slices="web-x""#;
+    for object in ["Service/web", "endpointslice.discovery.k8s.io/web-x", "pod/a"] {
+        let (output, _) = logs(&["--object", object], &[line]).await;
+        has(&output, &["left: a"]);
+        assert_eq!(output.contains("left: b"), object != "pod/a", "{output}");
     }
+    assert_eq!(logs(&["--object=pod/a", "-nother"], &[line]).await.0, "");
 }
 
 #[tokio::test]

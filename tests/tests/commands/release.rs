@@ -35,6 +35,7 @@ async fn the_unpacked_archive_verifies_and_runs_the_demo() {
         for kustomization in $(find manifests -name kustomization.yaml); do kubectl kustomize "${kustomization%/*}"; done >rendered
         helm template charts/service-controller-manager --set controllers.enabled=true,webhook.enabled=true >>rendered
         test "$(sed -nE 's/^[ -]*image: "?([^:]*):.*/\1/p' rendered | sort -u)" = "$SCM_IMAGE"
+        test -x hack/move-service.py
         PATH=$PWD/bin:$PATH kubectl svcplane check --help"#;
     let output = Command::new("bash")
         .args(["-exc", script])
@@ -46,6 +47,11 @@ async fn the_unpacked_archive_verifies_and_runs_the_demo() {
         .await
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    // Only the links to source files need a clone of the repository.
+    let mut broken = crate::links::broken(dir.path());
+    broken.retain(|link| !matches!(link.rsplit('.').next(), Some("rs" | "js" | "sh")));
+    assert!(broken.is_empty(), "{broken:#?}");
 
     install_as_in_the_guide(dir.path()).await;
     let mut demo = Command::new(dir.path().join(".local/bin/service-controller-manager"));

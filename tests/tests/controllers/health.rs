@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use serde_json::{Value, json};
 use service_client::keys;
-use service_controllers_health::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
+use service_endpoints::health::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
 use service_tests::eventually::eventually;
 use service_tests::require;
 use service_tests::servers::account::Account;

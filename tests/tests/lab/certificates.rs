@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use rustls::ServerConfig;
-use service_controllers_allocation::webhook;
+use service_allocation::webhook;
 use service_tls::CertificateAuthority;
 use tokio::{net::TcpListener, process::Command};
 use tokio_rustls::TlsAcceptor;

@@ -136,12 +136,16 @@ fn the_chart_renders_with_the_defaults_of_the_last_release(
 ) {
     let (copy, flags) =
         (tempfile::tempdir().unwrap(), format!("--set monitoring.enabled=true{extra_values}"));
-    let yaml = sh(&format!(
+    let render = format!(
         "cp -RL {CHART}/. '{0}'; cp {LAST_RELEASE}/defaults.yaml '{0}/values.yaml'; helm template test '{0}' {flags}",
         copy.path().display()
-    ));
-    // The old default of `webhook.strict` stays.
-    assert_eq!(objects(&yaml.unwrap()), template(&format!("{flags},webhook.strict=false")).unwrap());
+    );
+    let error = sh(&render).unwrap_err();
+    assert!(error.contains("--reuse-values has kept webhook.strict=false"), "{error}");
+    for decision in ["webhook.strict=true", "webhook.enabled=false"] {
+        let yaml = sh(&format!("{render},{decision}")).unwrap();
+        assert_eq!(objects(&yaml), template(&format!("{flags},{decision}")).unwrap());
+    }
 }
 
 #[test]

@@ -78,8 +78,7 @@ fn the_shutdown_delay_covers_a_slow_proxy_and_fits_in_the_grace_period() {
     let grace = deployment().spec.template.spec.unwrap().termination_grace_period_seconds.unwrap_or(30);
     let mutating: MutatingWebhookConfiguration = object(CONFIGURATION, "MutatingWebhookConfiguration");
     let request_timeout = i64::from(mutating.webhooks.unwrap()[0].timeout_seconds.unwrap());
-    let delay =
-        i64::try_from(service_controllers_allocation::webhook::server::SHUTDOWN_DELAY.as_secs()).unwrap();
+    let delay = i64::try_from(service_allocation::webhook::server::SHUTDOWN_DELAY.as_secs()).unwrap();
     // The webhook keeps serving for `delay` seconds after SIGTERM. The delay must be at least 15 s, so that a slow Service proxy has time
     // to stop sending requests to the pod. It must also be short enough for the last request to finish within the grace period.
     assert!((15..=grace - request_timeout).contains(&delay));

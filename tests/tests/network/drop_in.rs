@@ -177,6 +177,29 @@ async fn localhost_node_ports_do_not_expose_loopback(#[case] flags: &str) {
     );
 }
 
+/// kube-proxy replaces or deletes our table, and leaves `route_localnet` on.
+#[rstest]
+#[case::nftables("mode: nftables", false)]
+#[case::nftables_after_a_firewall_reload("mode: nftables", true)]
+#[case::iptables("mode: iptables\niptables: {localhostNodePorts: false}", false)]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn loopback_stays_closed_after_kube_proxy_takes_over(#[case] fields: &str, #[case] is_reloaded: bool) {
+    let node = Node::start().await;
+    let listener = TcpListener::bind("127.0.0.1:9999").unwrap();
+    thread::spawn(move || listener.incoming().for_each(drop));
+    sh("ip netns exec client sh -c 'echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet'");
+    let ours = node.start_our_proxy("").await;
+    if is_reloaded {
+        sh("nft flush ruleset");
+        until("the rules are repaired", || from_client(NODE_PORT).is_some()).await;
+    }
+    ours.terminate().await.unwrap();
+    node.configure(fields, "");
+    let _upstream = node.start_kube_proxy().await;
+    assert!(from_client("127.0.0.1:9999").is_none() && connect("127.0.0.1:9999").is_ok());
+}
+
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn a_rule_that_iptables_rejects_affects_only_its_service() {

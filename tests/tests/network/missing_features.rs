@@ -72,7 +72,7 @@ fn warnings(log: &str) -> Vec<&str> {
 
 /// The test first records which parts of nftables the proxy uses, and then runs the proxy without each part in turn.
 ///
-/// If the proxy starts to use a new expression, this test fails until `nodeproxy/src/nft/features.rs` checks whether the kernel
+/// If the proxy starts to use a new expression, this test fails until `node/proxy/src/nft/features.rs` checks whether the kernel
 /// supports that expression.
 #[rstest]
 #[tokio::test]

@@ -53,10 +53,10 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     let [x, y] = [0, 1].map(|axis| position[axis].as_f64().unwrap_or_default().round());
     #[allow(clippy::cast_possible_truncation)] // a window is only a few thousand pixels wide
     viewer.browser.point(x as i64, y as i64, false).await.unwrap();
-    viewer.until("!document.querySelector('.tip').hidden && document.querySelector('.tip').textContent.startsWith('10.96.0.0 to 10.96.1.255: 2 of 512 allocated')").await;
+    viewer.until("!document.querySelector('.tip').hidden && document.querySelector('.tip').textContent.startsWith('10.96.0.0 to 10.96.1.255: 2 of 512 in use')").await;
     // The open view shows a newly allocated address without a reload.
     viewer.create_service("late", &json!({"clusterIP": "10.96.0.99", "ports": [{"port": 80}]})).await;
-    viewer.until("document.querySelector('main p').textContent.startsWith('3 addresses allocated')").await;
+    viewer.until("document.querySelector('main p').textContent.startsWith('3 addresses in use')").await;
     viewer.browser.set_viewport(1400, 1000, true).await.unwrap();
     viewer.screenshot("addresses-dark").await;
     viewer.navigate("#/find/port/30080").await;
@@ -150,7 +150,9 @@ async fn the_maps_show_addresses_and_ports_that_are_reserved_or_cooling_down() {
     viewer.open().await;
     viewer.navigate("#/find/address/10.96.4.9").await;
     viewer
-        .until(&format!("{PANEL}.includes('reserved for default/bank') && {PANEL}.includes('by pool banks')"))
+        .until(&format!(
+            "{PANEL}.includes('reserved for Service default/bank') && {PANEL}.includes('pool banks')"
+        ))
         .await;
     viewer.until("document.querySelector('.legend').textContent.includes('reserved for a Service')").await;
     viewer.screenshot("kept-light").await;
@@ -162,7 +164,7 @@ async fn the_maps_show_addresses_and_ports_that_are_reserved_or_cooling_down() {
     viewer.until("document.querySelector('.cells [aria-live]') && document.querySelectorAll('.path li').length === 1").await;
     viewer.navigate("#/find/port/30111").await;
     viewer
-        .until(&format!("{PANEL}.includes('30111') && {PANEL}.includes('reserved for default/bank')"))
+        .until(&format!("{PANEL}.includes('30111') && {PANEL}.includes('reserved for Service default/bank')"))
         .await;
     viewer.browser.set_viewport(1400, 1000, true).await.unwrap();
     viewer.screenshot("kept-dark").await;
@@ -188,20 +190,18 @@ async fn the_maps_show_addresses_and_ports_that_are_reserved_or_cooling_down() {
 #[tokio::test]
 #[ignore = "needs chromedriver"]
 async fn full_ranges_and_pools_are_shown_as_full() {
-    const SUMMARY: &str = "document.querySelector('main p').textContent";
+    const SUMMARY: &str = "document.querySelector('main h1 + div').textContent";
     const STATES: &str =
         "[...document.querySelectorAll('.cards .tag:first-child')].map((tag) => tag.textContent).join()";
     let viewer = Viewer::start(&[]).await;
     viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
-    let object = |kind: &str, name: &str, spec: Value| json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
-    let ranges = POOLS.replace("servicepools", "nodeportranges");
     for (name, first, role) in [("small", 28000, "Dynamic"), ("closed", 28002, "Excluded")] {
-        let range =
-            object("NodePortRange", name, json!({"firstPort": first, "lastPort": 28002, "role": role}));
-        viewer.send("POST", &ranges, &range).await;
+        viewer
+            .create_own("NodePortRange", name, json!({"firstPort": first, "lastPort": 28002, "role": role}))
+            .await;
     }
     let pool = json!({"addresses": ["10.96.4.4/31"], "reservations": [{"address": "10.96.4.4", "namespace": "a", "name": "b"}]});
-    viewer.send("POST", POOLS, &object("ServicePool", "pair", pool)).await;
+    viewer.create_own("ServicePool", "pair", pool).await;
     viewer.open().await;
 
     viewer.navigate("#/addresses").await;
@@ -212,14 +212,16 @@ async fn full_ranges_and_pools_are_shown_as_full() {
     viewer.until(&format!("{SUMMARY}.includes('ServicePool pair is full')")).await;
 
     viewer.navigate("#/ports").await;
-    viewer.until(&format!("{STATES} === 'ready,ready,ready'")).await;
+    viewer.until(&format!("{STATES} === 'ready,excluded,ready'")).await;
     viewer
         .create_service("b", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 28001}]}))
         .await;
     viewer
-        .until(&format!("{STATES} === 'full,ready,ready' && {SUMMARY}.includes('28000–28002 is full')"))
+        .until(&format!("{STATES} === 'ready,excluded,full' && {SUMMARY}.includes('(28000-28002) is full')"))
         .await;
-    viewer.until("document.querySelector('.cards .fill').textContent === '2 of 2 allocated'").await;
+    viewer
+        .until("document.querySelector('.cards .card:last-child .fill').textContent === '2 of 2 allocated'")
+        .await;
     viewer.screenshot("full-range").await;
     viewer.finish().await;
 }
@@ -228,20 +230,19 @@ async fn full_ranges_and_pools_are_shown_as_full() {
 #[ignore = "needs chromedriver"]
 async fn a_user_without_a_session_is_asked_for_a_token() {
     let viewer = Viewer::start(&[]).await;
+    viewer.browser.open(&format!("{}/page/#key=0123", viewer.lab.server.target.url())).await.unwrap();
+    viewer.until_text(".sign-in", "this link was already used or has expired").await;
+    viewer.click(".brand").await;
     // This link is truncated in the middle of a percent escape.
-    viewer
-        .browser
-        .open(&format!("{}/page/#/service/default/web%2", viewer.lab.server.target.url()))
-        .await
-        .unwrap();
-    viewer.until("document.querySelector('h1')?.textContent === 'Sign in'").await;
+    viewer.navigate("#/service/default/web%2").await;
+    for (token, error) in [("“a”", "curly quotes"), ("wrong", "The token was not accepted")] {
+        viewer.submit("#token", token).await;
+        viewer.until_text("[role=alert]", error).await;
+    }
+    assert_eq!(viewer.evaluate("document.querySelector('.sign-in').textContent.includes('`')").await, false);
     viewer.until_text(".sign-in", "kubectl get --raw /page/link").await;
     viewer.screenshot("sign-in-light").await;
-    viewer.browser.run("document.querySelector('#token').focus()").await.unwrap();
-    let token = viewer.lab.server.target.token.clone().unwrap();
-    let keys: Vec<String> = token.chars().map(String::from).collect();
-    let keys: Vec<&str> = keys.iter().map(String::as_str).chain(["Enter"]).collect();
-    viewer.browser.press(&keys).await.unwrap();
+    viewer.submit("#token", viewer.lab.server.target.token.as_deref().unwrap()).await;
     viewer.until("document.querySelector('#state').textContent === 'live'").await;
     viewer.until_text("h1", "default/web%2").await;
     // The server rejects the requests that were sent before the sign-in. It also rejects the invalid Service name, and that rejection may
@@ -268,6 +269,7 @@ async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[c
     for (hash, content) in [
         ("#/addresses", "10.96.0.77"),
         ("#/ports", "30080"),
+        ("#/pools", "0 pools"),
         ("#/services", "NoPods"),
         ("#/service/default/web", "matches no pods"),
         ("#/reconciles", "default/web"),
@@ -295,7 +297,7 @@ async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[c
         .await
         .unwrap();
     let mut reached = Vec::new();
-    for _ in 0..6 {
+    for _ in 0..7 {
         viewer.browser.press(&["Tab"]).await.unwrap();
         reached.push(
             viewer.evaluate("document.activeElement.textContent.trim() || document.activeElement.id").await,
@@ -303,14 +305,14 @@ async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[c
     }
     assert_eq!(
         reached,
-        ["Service control plane", "Services", "Addresses", "Node ports", "Reconciles", "go-to"]
+        ["Service control plane", "Services", "Addresses", "Node ports", "Pools", "Reconciles", "go-to"]
     );
     viewer.finish().await;
 }
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_javascript_model_computes_addresses_cells_and_problems() {
+async fn the_javascript_model_computes_addresses_and_cells() {
     let viewer = Viewer::start(&[]).await;
     viewer.open().await;
     // Wraps a script so that it can use the module `model.js` as `m`.
@@ -321,22 +323,13 @@ async fn the_javascript_model_computes_addresses_cells_and_problems() {
     assert_eq!(viewer.browser.run(&model(failed_round_trips)).await.unwrap(), json!([]));
     let wrongly_accepted = "['10.96.0', '256.1.1.1', '1::2::3', ':', 'g::1', '1:2:3:4:5:6:7:8:9', ''].filter((text) => m.parseAddress(text) !== null)";
     assert_eq!(viewer.browser.run(&model(wrongly_accepted)).await.unwrap(), json!([]));
-    let cell_layouts = "(() => { const range = { cidr: 'fd00::/64', usable: '18446744073709551615', band: 256 }; \
-        const space = m.addressSpace('k', range, {}, [], []); \
-        return [m.window_(space), m.window_(space, 0n, 1n << 53n), m.window_(space, 0n, 512n)].map((view) => [view.cells, Number(view.bits)]); })()";
+    let cell_layouts = "[1n << 64n, 1n << 53n, 512n].map((size) => m.window_({ size, limit: 2048n })).map((view) => [view.cells, Number(view.bits)])";
     assert_eq!(
         viewer.browser.run(&model(cell_layouts)).await.unwrap(),
         json!([[2048, 53], [2048, 42], [512, 0]])
     );
     let shades = "[0, 1, 2, 511, 512].map((taken) => m.density(taken, 9n)).concat(m.density(1, 0n))";
     assert_eq!(viewer.browser.run(&model(shades)).await.unwrap(), json!([0, 1, 1, 4, 5, 4]));
-    let problems_script = "(() => { const service = (name, ips) => [`d/${name}`, { ns: 'd', name, ips }]; \
-        const record = (ip, name) => [ip, { ip, holder: { ns: 'd', name } }]; \
-        const rows = { services: new Map([service('a', ['10.0.0.1']), service('b', ['10.0.0.2']), service('c', ['10.0.0.3']), service('e', ['10.0.0.3']), service('f', ['10.0.0.5'])]), \
-            ipaddresses: new Map([record('10.0.0.1', 'a'), record('10.0.0.3', 'c'), record('10.0.0.4', 'x'), record('10.0.0.5', 'y')]) }; \
-        return m.addressHolders(rows, true).map((holder) => holder.problem); })()";
-    let expected = json!([null, "unrecorded", "clash", "unowned", "clash"]);
-    assert_eq!(viewer.browser.run(&model(problems_script)).await.unwrap(), expected);
     viewer.finish().await;
 }
 

@@ -2,7 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod access;
 mod browser;
+mod facts;
+mod navigation;
 mod permissions;
 mod request_path;
 mod routes;

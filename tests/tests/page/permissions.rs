@@ -1,10 +1,11 @@
-//! Tests that the web UI of `run --page` needs no permissions beyond the controllers' default RBAC role.
+//! Tests that the web UI of `run --page` works with the controllers' default RBAC role, and with the roles that its guide adds.
 
 use std::process::Command;
 
 use serde_json::json;
 use service_tests::{
     cli::{guide, user::has},
+    eventually::eventually,
     require,
     servers::{
         account::Account,
@@ -60,13 +61,19 @@ async fn a_user_set_up_by_the_guide_has_access_but_cannot_see_pod_environments()
         (output.status.success(), String::from_utf8(printed).unwrap())
     };
     guide::follow(guide::section(&guide::page("page.md"), "Access control"), run);
+    let (_, token) = run("kubectl -n default create token viewer");
+    eventually("every kind to be readable", async || {
+        let (_, data) = cluster.get_from_controllers("/page/data", Some(token.trim())).await.unwrap();
+        (data.contains(r#""current""#) && !data.contains(r#""reading""#) && !data.contains(r#""failing""#))
+            .then_some(())
+    })
+    .await;
 
     // The controllers' role cannot `get` pods, so the UI uses `list` instead. The items of a list have no `kind` field, and the UI must
     // still hide the pod's environment.
     let container = json!({"name": "app", "image": "app", "env": [{"name": "PASSWORD", "value": "hunter2"}]});
     let pod = json!({"metadata": {"name": "web-1"}, "spec": {"containers": [container]}});
     cluster.send("POST", PODS, &pod).await.unwrap();
-    let (_, token) = run("kubectl -n default create token viewer");
     let path = cluster.server.at("/page/object/pods/{namespace}/web-1");
     let (code, body) = cluster.get_from_controllers(&path, Some(token.trim())).await.unwrap();
     assert!(code == 200 && body.contains("web-1") && !body.contains("hunter2"), "{code}: {body}");

@@ -195,11 +195,10 @@ async fn load_balancer_addresses_and_pools_are_listed_and_found() {
     for (text, selector, expected) in [
         ("192.0.2.10", ".panel", "default/web"),
         ("198.51.100.7", "main", "1 shown of 3 Services"),
-        ("lan", ".chosen", "load balancer poollan"),
+        ("lan", "h1", "LoadBalancerPool lan"),
         ("203.0.113.1", "main", "No Service matches “203.0.113.1”"),
     ] {
-        viewer.evaluate(&format!("document.querySelector('#go-to').value = '{text}'")).await;
-        viewer.evaluate("document.querySelector('#search').requestSubmit()").await;
+        viewer.submit("#go-to", text).await;
         viewer.until_text(selector, expected).await;
     }
     assert_eq!(viewer.evaluate("document.querySelector('.nothing').hidden").await, false);

@@ -110,15 +110,14 @@ async fn the_printed_link_works_once_and_grants_access_only_to_the_web_ui() {
     assert_eq!(send(&client, "GET", "/page/data", &[]).await.code, 401);
     let session_response = send(&client, "GET", "/page/session", &[("page-key", key)]).await;
     assert_eq!(session_response.code, 204);
-    let cookie = session_response.headers["set-cookie"].to_str().unwrap();
-    let cookie = ("cookie", cookie.split(';').next().unwrap());
-    assert_eq!(send(&client, "GET", "/page/data", &[cookie]).await.code, 200);
+    let session = ("page-session", session_response.headers["page-session"].to_str().unwrap());
+    assert_eq!(send(&client, "GET", "/page/data", &[session]).await.code, 200);
     assert_eq!(
-        send(&client, "GET", "/api/v1/services", &[cookie]).await.code,
+        send(&client, "GET", "/api/v1/services", &[session]).await.code,
         401,
         "the API requires the token"
     );
-    assert_eq!(send(&client, "POST", "/page/data", &[cookie]).await.code, 405);
+    assert_eq!(send(&client, "POST", "/page/data", &[session]).await.code, 405);
     assert_eq!(send(&client, "GET", "/page/session", &[("page-key", key)]).await.code, 401);
     // A client with the token can get a new link, as `kubectl get --raw /page/link` does.
     let another = send(&lab.client, "GET", "/page/link", &[]).await;
@@ -142,8 +141,12 @@ async fn changes_and_reconciles_are_streamed_as_they_happen() {
     assert_eq!(all["rows"]["nodeportranges"][0]["first"], 30000);
     let spec = json!({"type": "NodePort", "clusterIP": "10.96.0.77", "selector": {"app": "web"}, "ports": [{"port": 80, "nodePort": 30080}]});
     lab.client.call("POST", SERVICES, &service("web", &spec)).await.unwrap();
-    let change = events.until("changes", |payload| payload["set"]["services"][0]["name"] == "web").await;
-    assert_eq!(change["set"]["services"][0]["ips"], json!(["10.96.0.77"]));
+    // The first batch of changes can also have rows from the initial lists.
+    let row_of_web = |payload: &Value| {
+        payload["set"]["services"].as_array()?.iter().find(|row| row["name"] == "web").cloned()
+    };
+    let change = events.until("changes", |payload| row_of_web(payload).is_some()).await;
+    assert_eq!(row_of_web(&change).unwrap()["ips"], json!(["10.96.0.77"]));
     let (_, address) = lab.client.get("/page/object/ipaddresses/10.96.0.77").await.unwrap();
     assert_eq!(address["spec"]["parentRef"]["name"], "web");
     let (_, port) = lab.client.get("/page/object/nodeports/30080").await.unwrap();
@@ -231,10 +234,10 @@ async fn the_web_ui_of_the_run_command_admits_only_users_that_the_api_server_aut
             );
             let token = format!("Bearer {}", lab.server.target.token.as_deref().unwrap());
             let session_response = send(&client, "GET", "/page/session", &[("authorization", &token)]).await;
-            let cookie = session_response.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
-            assert_eq!(send(&client, "GET", "/page/data", &[("cookie", cookie)]).await.code, 200);
+            let session = ("page-session", session_response.headers["page-session"].to_str().unwrap());
+            assert_eq!(send(&client, "GET", "/page/data", &[session]).await.code, 200);
             assert_eq!(
-                send(&client, "GET", "/metrics", &[("cookie", cookie)]).await.code,
+                send(&client, "GET", "/metrics", &[session]).await.code,
                 403,
                 "a session is valid only for the web UI"
             );

@@ -15,8 +15,9 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const OWN_GROUP: &str = "service-control-plane.io/v1alpha1";
 
 /// Each route that returns data, with a string that its response must contain. The string proves that the route has read the objects.
-const ROUTES: [(&str, &str); 23] = [
+const ROUTES: [(&str, &str); 24] = [
     ("data", "10.96.0.77"),
+    ("ranges", "gold"),
     ("reconciles", "web-1"),
     ("timeline/default/web", "web-1"),
     ("outages", "rows"),
@@ -131,7 +132,9 @@ async fn no_route_reveals_a_password() {
     wait_for_data(&lab.client, &mut events, &["services"]).await;
     store_password_everywhere(&lab).await;
 
-    let changes = events.until("changes", |changes| changes["set"]["services"][0]["name"] == "web").await;
+    let has_web = |rows: &Vec<Value>| rows.iter().any(|row| row["name"] == "web");
+    let changes =
+        events.until("changes", |changes| changes["set"]["services"].as_array().is_some_and(has_web)).await;
     let is_published =
         |line: &Value| line["fields"]["slices"].is_string() && line["fields"]["unready"].is_string();
     let reconciles =

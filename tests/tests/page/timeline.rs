@@ -61,6 +61,9 @@ async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case]
     viewer.browser.press(&["Escape"]).await.unwrap();
     viewer.until_text(".timeline-log h3", "Latest log lines").await;
 
+    click_with_mouse(&viewer, ".lane.count .track").await;
+    viewer.until("document.activeElement.ariaPressed === 'true'").await;
+
     viewer.click(".outages button").await;
     viewer.until("!document.querySelector('.timeline [aria-disabled=true]')").await;
     viewer.browser.set_viewport(390, 844, true).await.unwrap();

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use service_tests::{
     cli::browser::{self, Browser},
     servers::{
+        external_controllers::OWN,
         http::{Client, Target, request},
         lab::{Lab, SERVICES, service},
         launch::{kubeconfig_text, secure_port, start_controllers},
@@ -15,7 +16,7 @@ use service_tests::{
 };
 use tokio::process::Command;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
 pub(crate) const FITS_WINDOW: &str =
     "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
@@ -100,6 +101,18 @@ impl Viewer {
     pub(crate) async fn click(&self, selector: &str) {
         self.until(&format!("[{}].filter(Boolean).map((found) => found.click()).length", element(selector)))
             .await;
+    }
+
+    /// Puts a text into an input, and submits its form.
+    pub(crate) async fn submit(&self, selector: &str, text: &str) {
+        let (input, text) = (element(selector), Value::from(text));
+        self.until(&format!("({input}.value = {text}, {input}.form.requestSubmit(), true)")).await;
+    }
+
+    /// Creates a cluster-scoped object of one of this project's kinds.
+    pub(crate) async fn create_own(&self, kind: &str, name: &str, spec: Value) {
+        let object = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+        self.send("POST", &format!("{OWN}/{}s", kind.to_lowercase()), &object).await;
     }
 
     pub(crate) async fn evaluate(&self, script: &str) -> Value {

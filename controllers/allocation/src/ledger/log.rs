@@ -6,9 +6,9 @@
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Pools, Value, fields_of};
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::line_of;
-use service_controllers_runtime::report::trigger::{Event, Trigger};
+use service_controller::controller::ControllerId;
+use service_controller::line_of;
+use service_controller::report::trigger::{Event, Trigger};
 
 use super::service::CachedService;
 
@@ -30,8 +30,8 @@ pub(super) fn changed_values(
         let Some(service) = version.filter(|service| service.values().any(is_changed)) else { continue };
         for field in fields_of(&service.to_service()).into_iter().filter(|field| is_changed(field.value)) {
             let controller = match field.value {
-                Value::Address(_) => Controller::Addresses,
-                Value::Port(_) => Controller::NodePorts,
+                Value::Address(_) => ControllerId::Addresses,
+                Value::Port(_) => ControllerId::NodePorts,
             };
             line_of!(
                 controller,

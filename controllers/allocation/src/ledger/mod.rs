@@ -19,7 +19,6 @@ mod labels;
 mod log;
 mod record;
 mod service;
-mod trimmed;
 mod watches;
 
 use std::sync::Arc;
@@ -37,7 +36,6 @@ pub(crate) use record::version_of;
 pub use record::{IN_USE, Record, RecordKind, SERVICE_UID};
 pub(crate) use record::{LAST_CLAIM, MANAGED_BY, MANAGER};
 pub use service::CachedService;
-pub use trimmed::Trimmed;
 pub use watches::watch_cluster;
 
 /// The callback that is notified of changes.
@@ -73,13 +71,13 @@ impl Ledger {
     /// Stops notifying the listener. A controller that starts later reconciles everything that is cached by then.
     #[must_use]
     pub(crate) fn muted(self) -> Self {
-        self.0.cache.lock().mute_changes(true);
+        self.0.cache.lock().changes.mute(true);
         self
     }
 
     /// Resumes notifying the listener.
     pub(crate) fn unmute(&self) {
-        self.0.cache.lock().mute_changes(false);
+        self.0.cache.lock().changes.mute(false);
     }
 
     /// Reads or changes the cache under its lock, and then notifies the listener of any changes.
@@ -87,7 +85,7 @@ impl Ledger {
         let (outcome, changes) = {
             let mut cache = self.0.cache.lock();
             let outcome = access(&mut cache);
-            (outcome, cache.take_changes())
+            (outcome, cache.changes.take())
         };
         if !changes.is_empty() {
             (self.0.listener)(changes);

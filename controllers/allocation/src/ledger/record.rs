@@ -6,12 +6,11 @@ use k8s_openapi::api::networking::v1::IPAddress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Seconds, Value};
-use service_api::crds::nodeport::{NodePortSpec, port_of};
-use service_api::crds::{self, nodeport::PortParent};
-
-use crate::keys;
-use crate::report::trigger::Event;
-use crate::text::Uid;
+use service_api::crds::nodeport::{NodePortSpec, PortParent, port_of};
+use service_api::crds::{self};
+use service_client::keys;
+use service_client::text::Uid;
+use service_controller::report::trigger::Event;
 
 /// The annotation with the UID of the Service for which a record was created. Unlike a name, a UID is never reused, so a
 /// record can safely be released at any time after its Service is deleted.

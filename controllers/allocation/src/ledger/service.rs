@@ -13,11 +13,11 @@ use service_api::service::{
     CLUSTER_IP_NONE, families, needs_cluster_ip, needs_health_check, needs_node_port, ports, spec_of,
     stored_cluster_ips, type_of,
 };
+use service_client::text::Uid;
 use smallvec::SmallVec;
 
 use super::labels::PackedLabels;
 use super::record::version_of;
-use crate::text::Uid;
 
 /// A cached Service. It is compact for the usual case of one address and no node port.
 #[derive(Debug, Clone, PartialEq)]
@@ -208,8 +208,33 @@ fn reduce_to_node_ports(service: &Service) -> Option<Service> {
 mod tests {
     use rstest::rstest;
     use serde_json::json;
+    use service_client::objects::ServiceWire;
 
     use super::*;
+
+    #[test]
+    fn a_watched_service_lacks_only_its_status_generation_and_managed_fields() {
+        let object = json!({"kind": "Service", "metadata": {"name": "web", "namespace": "shop", "uid": "u",
+                "resourceVersion": "7", "creationTimestamp": "2026-01-01T00:00:00Z", "generation": 3,
+                "deletionTimestamp": "2026-01-02T00:00:00Z",
+                "labels": {"app": "web"}, "annotations": {"a": "b"}, "finalizers": ["x/y"],
+                "managedFields": [{"manager": "m", "fieldsV1": {"f:spec": {}}}]},
+            "spec": {"type": "LoadBalancer", "clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"], "selector": {"app": "web"},
+                "ports": [{"port": 80, "targetPort": 8080, "name": null},
+                    {"name": "b", "port": 53, "protocol": "UDP", "targetPort": "dns", "nodePort": 30053, "appProtocol": "dns"}],
+                "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack", "externalIPs": ["192.0.2.7"], "externalName": "a.test",
+                "loadBalancerIP": "192.0.2.8", "loadBalancerClass": "a.test/lb", "loadBalancerSourceRanges": ["192.0.2.0/24"],
+                "allocateLoadBalancerNodePorts": false, "healthCheckNodePort": 30054, "externalTrafficPolicy": "Local",
+                "internalTrafficPolicy": "Cluster", "publishNotReadyAddresses": true, "trafficDistribution": "PreferClose",
+                "sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 7}}},
+            "status": {"loadBalancer": {}}});
+        let watched = Service::from(serde_json::from_value::<ServiceWire>(object.clone()).unwrap());
+        let mut whole: Service = serde_json::from_value(object).unwrap();
+        whole.metadata.managed_fields = None;
+        whole.metadata.generation = None;
+        whole.status = None;
+        assert_eq!(watched, whole);
+    }
 
     #[rstest]
     #[case::single_stack("SingleStack", &[], false)]

@@ -9,27 +9,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, Service};
-use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
+use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::networking::v1::ServiceCIDR;
 use kube::{Client, ResourceExt as _};
 use service_allocators::ServiceKey;
 use service_allocators::pools::required_pool;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
+use service_client::api::WatchError;
+use service_client::objects::{IdentityWire, IpAddressWire, Lenient, ObjectKind, Read, ServiceWire, Watched};
+use service_client::watch::guard::{Guard, Observer};
+use service_client::watch::outage::Outage;
+use service_client::watch::set::WatchSet;
+use service_client::watch::stream::WatchEvent;
+use service_controller::report::log::FailureLog;
+use service_controller::report::metrics::WatchMetrics;
+use service_controller::report::watch::WatchReport;
 use tokio_util::sync::CancellationToken;
 
 use super::Ledger;
 use super::cache::LedgerCache;
 use super::record::{RecordKind, parse_version};
-use super::trimmed::Trimmed;
-use crate::api::WatchError;
-use crate::objects::{IdentityWire, Lenient, ObjectKind, Read, Watched};
-use crate::report::log::FailureLog;
-use crate::report::metrics::WatchMetrics;
-use crate::report::watch::WatchReport;
-use crate::watch::guard::{Guard, Observer};
-use crate::watch::outage::Outage;
-use crate::watch::set::WatchSet;
-use crate::watch::stream::WatchEvent;
 
 /// The namespace and name of an object. The namespace of a cluster-scoped object is empty.
 type ObjectKey = (String, String);
@@ -128,13 +127,13 @@ fn records(cache: &LedgerCache, kind: RecordKind) -> HashMap<ObjectKey, u64> {
     of_kind.map(|record| ((String::new(), record.name.to_string()), record.version)).collect()
 }
 
-fn services() -> Handlers<Trimmed<Service>> {
+fn services() -> Handlers<ServiceWire> {
     Handlers {
         cached: |cache| {
             let name = |key: &ServiceKey| (key.namespace().to_owned(), key.name().to_owned());
             cache.services().map(|(key, cached)| (name(key), cached.version)).collect()
         },
-        set: |cache, Trimmed(service)| cache.set_service(&service, now()),
+        set: |cache, service| cache.set_service(&service.into(), now()),
         set_list: None,
         remove: |cache, (namespace, name), version| {
             cache.service_deleted(&ServiceKey::new(namespace.as_str(), name.as_str()), version, now());
@@ -145,24 +144,24 @@ fn services() -> Handlers<Trimmed<Service>> {
 
 fn namespaces() -> Handlers<Namespace> {
     Handlers {
-        cached: |cache| cluster_scoped(cache.namespaces()),
+        cached: |cache| cluster_scoped(cache.namespaces.names()),
         set: |cache, namespace| {
             cache.set_required_pool(
                 &namespace.name_any(),
                 required_pool(namespace.metadata.annotations.as_ref()),
             );
-            cache.set_namespace(namespace.name_any(), namespace.metadata.labels.unwrap_or_default());
+            cache.set_namespace(&namespace.name_any(), namespace.metadata.labels.unwrap_or_default());
         },
         set_list: None,
-        remove: |cache, (_, name), _| cache.remove_namespace(name),
+        remove: |cache, (_, name), _| cache.namespaces.remove(name),
         begin_list: |_| {},
     }
 }
 
-fn addresses() -> Handlers<Trimmed<IPAddress>> {
+fn addresses() -> Handlers<IpAddressWire> {
     Handlers {
         cached: |cache| records(cache, RecordKind::Address),
-        set: |cache, Trimmed(address)| cache.set_address(&address, now()),
+        set: |cache, address| cache.set_address(&address.into(), now()),
         set_list: None,
         remove: |cache, (_, name), version| cache.record_deleted(RecordKind::Address, name, version, now()),
         begin_list: |cache| cache.begin_record_list(RecordKind::Address),
@@ -221,7 +220,7 @@ struct SharedState {
 impl SharedState {
     /// Declares the watch of one kind. The ledger is incomplete until that kind is listed.
     fn declare_watch<K: Watched>(self: &Arc<Self>, handlers: Handlers<K>) -> StartWatch {
-        self.ledger.with(|cache| cache.expect_list(K::KIND.resource()));
+        self.ledger.with(|cache| cache.kinds.expect_list(K::KIND.resource()));
         let shared = Arc::clone(self);
         Box::new(move |watches| {
             let report = WatchReport::new(K::KIND.resource(), &shared.metrics, &shared.failures);
@@ -293,7 +292,7 @@ impl SharedState {
     fn finish_list(&self, kind: ObjectKind, mark: fn(&mut LedgerCache, &'static str)) {
         let complete = self.ledger.with(|cache| {
             mark(cache, kind.resource());
-            cache.is_complete()
+            cache.kinds.is_complete()
         });
         if complete && !self.complete.is_cancelled() {
             let sizes = self.ledger.with(|cache| {
@@ -334,15 +333,15 @@ impl Observer for LedgerWatch {
     fn on_healthy(&self, kind: ObjectKind) {
         // The watch is healthy, so the cached objects of this kind are current.
         self.report.on_healthy(kind);
-        self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), false));
+        self.shared.ledger.with(|cache| cache.kinds.set_stale(kind.resource(), false));
     }
 
     fn on_failure(&self, kind: ObjectKind, error: &WatchError, retry_delay: Duration) {
         self.report.on_failure(kind, error, retry_delay);
         let is_served = !error.is_not_served(kind);
-        self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), is_served));
+        self.shared.ledger.with(|cache| cache.kinds.set_stale(kind.resource(), is_served));
         if !is_served {
-            self.shared.finish_list(kind, LedgerCache::mark_not_served);
+            self.shared.finish_list(kind, |cache, kind| cache.kinds.mark_not_served(kind));
         }
     }
 }

@@ -8,23 +8,28 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
+use kube::runtime::Controller;
 use parking_lot::Mutex;
 use service_allocators::load_balancer::{Labels, PoolKind, is_load_balancer};
 use service_allocators::pools::Level;
 use service_client::objects::{ObjectKind, Watched};
+use service_client::text::Text;
 use service_client::watch::cache::ObjectName;
 use service_client::watch::stream::Selectors;
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
-use service_controllers_runtime::report::events::ObjectEvent;
-use service_controllers_runtime::report::trigger::Event;
-use service_controllers_runtime::startup::Runtime;
+use service_controller::controller::ControllerId;
+use service_controller::reconcile::pacing::Urgency;
+use service_controller::reconcile::{
+    Attempt, Outcome, Patcher, Placeholder, Reconciler, WorkItem, WorkQueue, itself,
+};
+use service_controller::report::events::ObjectEvent;
+use service_controller::report::trigger::Event;
+use service_controller::startup::Runtime;
 
 use super::metrics::LoadBalancerMetrics;
 use super::plan::service::Decision;
 use super::plan::{pool, service};
-use super::state::{Caches, State};
-use crate::allocation::DesiredCondition;
+use super::state::{AddressChange, CachedService, Caches, Feeds, State};
+use crate::DesiredCondition;
 
 const CONCURRENCY: usize = 8;
 /// The shortest time between two writes of a pool's status.
@@ -45,13 +50,12 @@ pub struct Settings {
 
 /// Adds the controller and its watches to `runtime`.
 pub fn add_to(runtime: &mut Runtime, settings: Settings) {
-    let service_queue = runtime.add_queue(Controller::LoadBalancer, CONCURRENCY, Duration::ZERO);
-    let pool_queue = runtime.add_queue(Controller::LoadBalancerPool, CONCURRENCY, Duration::ZERO);
+    let service_queue = runtime.add_queue(ControllerId::LoadBalancer, CONCURRENCY, Duration::ZERO);
+    let pool_queue = runtime.add_queue(ControllerId::LoadBalancerPool, CONCURRENCY, Duration::ZERO);
     let state = Arc::new(Mutex::new(State {
         class: settings.class,
         metrics: settings.metrics,
-        service_queue,
-        pool_queue,
+        feeds: Feeds::default(),
         caches: Caches::default(),
     }));
     runtime.follow_kind(Selectors::default(), &state, State::service_event);
@@ -64,10 +68,10 @@ pub fn add_to(runtime: &mut Runtime, settings: Settings) {
         runtime.follow_kind(selectors, &state, State::metallb_pool_event);
     }
     let services = ServiceReconciler { state: Arc::clone(&state), patcher: runtime.patcher() };
-    runtime.add_controller(Controller::LoadBalancer, services);
+    runtime.add_controller(service_queue, Arc::new(services));
     runtime.add_controller(
-        Controller::LoadBalancerPool,
-        PoolReconciler { state, patcher: runtime.patcher(), levels: Mutex::default() },
+        pool_queue,
+        Arc::new(PoolReconciler { state, patcher: runtime.patcher(), levels: Mutex::default() }),
     );
 }
 
@@ -77,8 +81,20 @@ struct ServiceReconciler {
 }
 
 impl Reconciler for ServiceReconciler {
-    fn enqueue_all(&self) {
-        self.state.lock().enqueue_services(Event::Start);
+    fn wiring(self: &Arc<Self>, queue: &Arc<WorkQueue>) -> Controller<Placeholder> {
+        let Feeds { services, addresses, namespaces, ranges, new_addresses, .. } = &self.state.lock().feeds;
+        Controller::for_stream(queue.track(services.subscribe(), self, itself), queue.store())
+            .watches_stream(addresses.subscribe(), queue.mapper(self, Self::sharing_or_waiting))
+            .watches_stream(
+                namespaces.subscribe(),
+                queue.mapper(self, |this, name: Text| this.in_namespace(&name)),
+            )
+            .watches_stream(ranges.subscribe(), queue.mapper(self, |this, ()| this.all(Event::RangesOrPools)))
+            .watches_stream(new_addresses.subscribe(), queue.mapper(self, |this, ()| this.waiting()))
+    }
+
+    fn first_work(&self) -> Vec<WorkItem<impl Into<ObjectName>>> {
+        self.all(Event::Start)
     }
 
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
@@ -115,6 +131,33 @@ impl Reconciler for ServiceReconciler {
 }
 
 impl ServiceReconciler {
+    fn sharing_or_waiting(&self, change: AddressChange) -> Vec<WorkItem<ObjectName>> {
+        let neighbours = change.neighbours.into_iter().map(|other| {
+            let other = ObjectName::new(other.namespace(), other.name());
+            WorkItem::now(other, Event::ServiceChanged).about(Some(&change.service))
+        });
+        let state = self.state.lock();
+        let waiting = state.caches.waiting.iter().take_while(|_| change.has_freed_address);
+        neighbours.chain(waiting.map(|other| WorkItem::now(other.clone(), Event::ValueReleased))).collect()
+    }
+
+    fn in_namespace(&self, namespace: &str) -> Vec<WorkItem<ObjectName>> {
+        let state = self.state.lock();
+        let names = state.caches.services.range(ObjectName::new(namespace, "")..).map(|(name, _)| name);
+        let names = names.take_while(|name| *name.namespace == *namespace);
+        names.map(|name| WorkItem::now(name.clone(), Event::RangesOrPools)).collect()
+    }
+
+    fn all(&self, event: Event) -> Vec<WorkItem<ObjectName>> {
+        oldest_first(self.state.lock().caches.services.iter().collect(), event)
+    }
+
+    fn waiting(&self) -> Vec<WorkItem<ObjectName>> {
+        let caches = &self.state.lock().caches;
+        let waiting = caches.waiting.iter().filter_map(|name| caches.services.get_key_value(name));
+        oldest_first(waiting.collect(), Event::RangesOrPools)
+    }
+
     /// Decides the patch of a Service, and marks the chosen addresses as taken before another reconcile can choose them.
     fn decide(&self, name: &ObjectName, now: Timestamp) -> Option<(Arc<Service>, Decision)> {
         let state = &mut *self.state.lock();
@@ -151,6 +194,12 @@ impl ServiceReconciler {
     }
 }
 
+/// The oldest Services are first to get an address.
+fn oldest_first(mut services: Vec<(&ObjectName, &CachedService)>, event: Event) -> Vec<WorkItem<ObjectName>> {
+    services.sort_by_key(|(_, (service, _))| service.metadata.creation_timestamp.as_ref().map(|time| time.0));
+    services.into_iter().map(|(name, _)| WorkItem::now(name.clone(), event)).collect()
+}
+
 struct PoolReconciler {
     state: Arc<Mutex<State>>,
     patcher: Patcher,
@@ -159,8 +208,19 @@ struct PoolReconciler {
 }
 
 impl Reconciler for PoolReconciler {
-    fn enqueue_all(&self) {
-        self.state.lock().enqueue_pools(Event::Start, |_| true);
+    fn wiring(self: &Arc<Self>, queue: &Arc<WorkQueue>) -> Controller<Placeholder> {
+        let Feeds { pools, usage, ranges, .. } = &self.state.lock().feeds;
+        let named = |this: &Self, names: Vec<String>| {
+            this.pools_where(Event::UsageChanged, |pool| names.iter().any(|name| name == pool))
+        };
+        let all = |this: &Self, ()| this.pools_where(Event::RangesOrPools, |_| true);
+        Controller::for_stream(queue.track(pools.subscribe(), self, itself), queue.store())
+            .watches_stream(usage.subscribe(), queue.mapper(self, named))
+            .watches_stream(ranges.subscribe(), queue.mapper(self, all))
+    }
+
+    fn first_work(&self) -> Vec<WorkItem<impl Into<ObjectName>>> {
+        self.pools_where(Event::Start, |_| true)
     }
 
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
@@ -211,6 +271,17 @@ impl Reconciler for PoolReconciler {
 }
 
 impl PoolReconciler {
+    /// Selects pools by name. A key with a namespace is an IPAddressPool.
+    fn pools_where(&self, event: Event, is_affected: impl Fn(&str) -> bool) -> Vec<WorkItem<ObjectName>> {
+        let caches = &self.state.lock().caches;
+        let affected = caches
+            .native_pools
+            .keys()
+            .chain(caches.metallb_pools.keys())
+            .filter(|name| is_affected(&name.name));
+        affected.map(|name| WorkItem::new(name.clone(), Urgency::Debounced, event)).collect()
+    }
+
     /// The Events for new faults, and for a rise in the level of usage.
     fn new_events(
         &self,
@@ -218,7 +289,7 @@ impl PoolReconciler {
         usage: &service_allocators::load_balancer::Usage,
         filling: &DesiredCondition,
     ) -> Vec<(&'static str, String)> {
-        let level = crate::allocation::usage_level_of_reason(&filling.reason);
+        let level = crate::usage_level_of_reason(&filling.reason);
         let before = self.levels.lock().insert(attempt.object().clone(), level).unwrap_or_default();
         let mut new_faults: Vec<_> =
             usage.faults.iter().filter(|fault| attempt.warnings().state(&fault.message)).collect();

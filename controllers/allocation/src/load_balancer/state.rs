@@ -1,4 +1,4 @@
-//! The caches of the controller. Each watch event updates them and enqueues the Services and pools that it affects.
+//! The caches of the controller. Each watch event updates them, and publishes what has changed.
 //!
 //! A *native* pool is a LoadBalancerPool, as opposed to MetalLB's IPAddressPool.
 
@@ -20,12 +20,12 @@ use service_api::crds::LoadBalancerPool;
 use service_api::crds::metallb::IPAddressPool;
 use service_api::service::spec_of;
 use service_client::objects::Lenient;
+use service_client::text::Text;
 use service_client::watch::cache::{Cache, ObjectName};
 use service_client::watch::stream::WatchEvent;
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::reconcile::{WorkItem, WorkQueue};
-use service_controllers_runtime::report::trigger::{Event, Trigger};
+use service_controller::controller::ControllerId;
+use service_controller::reconcile::Feed;
+use service_controller::report::trigger::{Event, Trigger};
 
 use super::metrics::LoadBalancerMetrics;
 use super::plan::ownership::{Ownership, other_manager};
@@ -41,9 +41,32 @@ pub(super) type CachedService = (Arc<Service>, Option<String>);
 pub(super) struct State {
     pub(super) class: Option<String>,
     pub(super) metrics: LoadBalancerMetrics,
-    pub(super) service_queue: Arc<WorkQueue>,
-    pub(super) pool_queue: Arc<WorkQueue>,
+    pub(super) feeds: Feeds,
     pub(super) caches: Caches,
+}
+
+#[derive(Default)]
+pub(super) struct Feeds {
+    pub(super) services: Feed<(ObjectName, Event)>,
+    pub(super) addresses: Feed<AddressChange>,
+    /// The labels of this namespace have changed.
+    pub(super) namespaces: Feed<Text>,
+    pub(super) pools: Feed<(ObjectName, Event)>,
+    /// The usage of the pools with these names may have changed.
+    pub(super) usage: Feed<Vec<String>>,
+    /// The pools or the excluded addresses (those of nodes and ServiceCIDRs) have changed.
+    pub(super) ranges: Feed<()>,
+    /// A new pool offers addresses that nothing else in the cluster uses.
+    pub(super) new_addresses: Feed<()>,
+}
+
+/// The addresses that a Service has or requests may have changed.
+#[derive(Clone, Debug)]
+pub(super) struct AddressChange {
+    pub(super) service: Text,
+    /// The other Services that have or request one of those addresses, or have the same sharing key.
+    pub(super) neighbours: Vec<ServiceKey>,
+    pub(super) has_freed_address: bool,
 }
 
 #[derive(Default)]
@@ -68,15 +91,7 @@ pub(super) struct Caches {
 impl Caches {
     pub(super) fn allocator(&mut self, now: Seconds) -> &LoadBalancers {
         if !std::mem::replace(&mut self.is_allocator_current, true) {
-            let nodes = self
-                .nodes
-                .iter()
-                .flat_map(|(node, ips)| ips.iter().map(|ip| Exclusion::node(&node.name, *ip)));
-            let cidrs = self
-                .cidrs
-                .iter()
-                .flat_map(|(cidr, nets)| nets.iter().map(|net| Exclusion::service_cidr(&cidr.name, *net)));
-            self.allocator.set_pools(self.pools(), nodes.chain(cidrs).collect(), now);
+            self.allocator.set_pools(self.pools(), self.exclusions(), now);
         }
         self.allocator.advance(now);
         &self.allocator
@@ -89,6 +104,25 @@ impl Caches {
     fn pools(&self) -> Vec<Pool> {
         Pool::all(self.native_pools.values(), self.metallb_pools.values(), [])
     }
+
+    fn exclusions(&self) -> Vec<Exclusion> {
+        let nodes =
+            self.nodes.iter().flat_map(|(node, ips)| ips.iter().map(|ip| Exclusion::node(&node.name, *ip)));
+        let cidrs = self
+            .cidrs
+            .iter()
+            .flat_map(|(cidr, nets)| nets.iter().map(|net| Exclusion::service_cidr(&cidr.name, *net)));
+        nodes.chain(cidrs).collect()
+    }
+
+    /// Adds a new native pool to the allocator. Returns false if the allocator has to be rebuilt instead.
+    fn try_add_pool(&mut self, name: &ObjectName) -> bool {
+        let Some(object) = self.native_pools.get(name).filter(|_| self.is_allocator_current) else {
+            return false;
+        };
+        let (pool, exclusions) = (Pool::from_load_balancer_pool(object), self.exclusions());
+        self.allocator.try_add_pool(pool, &exclusions, Timestamp::now().as_second())
+    }
 }
 
 impl State {
@@ -97,7 +131,7 @@ impl State {
             let has_condition = [ASSIGNED_CONDITION, ANNOUNCED_CONDITION]
                 .iter()
                 .any(|kind| condition(&service, kind).is_some());
-            let manager = other_manager(&service, Controller::LoadBalancer.name());
+            let manager = other_manager(&service, ControllerId::LoadBalancer.name());
             service.metadata.managed_fields = None;
             let has_external_ips = spec_of(&service).external_ips.as_ref().is_some_and(|ips| !ips.is_empty());
             (is_load_balancer(&service) || has_condition || has_external_ips)
@@ -131,9 +165,7 @@ impl State {
         for (service, change) in [(old, -1), (new, 1)] {
             let Some(service) = service.filter(|service| is_served(service)) else { continue };
             self.metrics.count_service(service, change);
-            self.enqueue_pools(Event::UsageChanged, |pool| {
-                recorded_pools(service).any(|recorded| recorded == pool)
-            });
+            self.feeds.usage.publish(&recorded_pools(service).map(String::from).collect());
         }
         self.update_allocator(name);
         let event = match (old, new) {
@@ -142,7 +174,7 @@ impl State {
             _ => Event::ServiceChanged,
         };
         self.log_releases(name, &held, event);
-        self.enqueue(name.clone(), event);
+        self.feeds.services.publish(&(name.clone(), event));
     }
 
     /// Logs each address in `held` that the Service no longer has. This cannot be left to the reconcile, which does nothing for a
@@ -151,8 +183,8 @@ impl State {
         let kept = self.caches.ownership.get(name).map_or(&[][..], |ownership| &ownership.addresses);
         for address in held.iter().filter(|address| !kept.contains(address)) {
             tracing::info!(
-                target: Controller::LoadBalancer.names().target,
-                controller = Controller::LoadBalancer.name(),
+                target: ControllerId::LoadBalancer.names().target,
+                controller = ControllerId::LoadBalancer.name(),
                 namespace = &*name.namespace,
                 service = &*name.name,
                 pool = self.caches.allocator.pool_of(*address).map(|pool| pool.name.as_str()),
@@ -162,11 +194,10 @@ impl State {
         }
     }
 
-    /// Updates the allocator with the current addresses of a Service, and enqueues the Services and pools that this affects.
+    /// Updates the allocator with the current addresses of a Service.
     pub(super) fn update_allocator(&mut self, name: &ObjectName) {
         let Caches { services, ownership, allocator, waiting, .. } = &mut self.caches;
         let (key, now) = (ServiceKey::new(&*name.namespace, &*name.name), Timestamp::now().as_second());
-        // Neighbours are the other Services that have or request one of this Service's addresses, or have its sharing key.
         let (mut neighbours, mut addresses) =
             (allocator.neighbours(&key), allocator.addresses(&key).to_vec());
         let freed = if let Some((service, _)) = services.get(name) {
@@ -180,22 +211,18 @@ impl State {
         neighbours.extend(allocator.neighbours(&key));
         let pools: Vec<String> =
             addresses.iter().filter_map(|ip| Some(allocator.pool_of(*ip)?.name.clone())).collect();
-        self.enqueue_pools(Event::UsageChanged, |pool| pools.iter().any(|affected| affected == pool));
-        for other in neighbours {
-            let item = WorkItem::new(
-                ObjectName::new(other.namespace(), other.name()),
-                Urgency::Now,
-                Event::ServiceChanged,
-            );
-            self.service_queue.enqueue(item.about(Some(&name.name)));
-        }
-        for other in self.caches.waiting.iter().filter(|_| freed) {
-            self.enqueue(other.clone(), Event::ValueReleased);
-        }
+        self.feeds.usage.publish(&pools);
+        let (service, neighbours) = (name.name.clone(), neighbours.into_iter().collect());
+        self.feeds.addresses.publish(&AddressChange { service, neighbours, has_freed_address: freed });
     }
 
     pub(super) fn native_pool_event(&mut self, event: Watched<LoadBalancerPool>) {
         for (name, old) in self.caches.native_pools.apply(event, Some) {
+            if old.is_none() && self.caches.try_add_pool(&name) {
+                self.feeds.pools.publish(&(name, Event::RangesOrPools));
+                self.feeds.new_addresses.publish(&());
+                continue;
+            }
             let has_same_spec =
                 old.map(|old| old.spec).as_ref() == self.caches.native_pools.get(&name).map(|new| &new.spec);
             self.pool_changed(name, has_same_spec);
@@ -211,7 +238,7 @@ impl State {
     }
 
     fn pool_changed(&mut self, name: ObjectName, has_same_spec: bool) {
-        self.pool_queue.enqueue(WorkItem::new(name, Urgency::Now, Event::RangesOrPools));
+        self.feeds.pools.publish(&(name, Event::RangesOrPools));
         if !has_same_spec {
             self.invalidate();
         }
@@ -219,10 +246,7 @@ impl State {
 
     pub(super) fn namespace_event(&mut self, event: Watched<Namespace>) {
         for (namespace, _) in self.caches.namespaces.apply(event, |namespace| namespace.metadata.labels) {
-            let services = self.caches.services.range(ObjectName::new(namespace.name.clone(), "")..);
-            for (name, _) in services.take_while(|(name, _)| name.namespace == namespace.name) {
-                self.enqueue(name.clone(), Event::RangesOrPools);
-            }
+            self.feeds.namespaces.publish(&namespace.name);
         }
     }
 
@@ -246,32 +270,10 @@ impl State {
         }
     }
 
-    /// Handles a change of the pools or of the excluded addresses (those of nodes and ServiceCIDRs). It may affect every Service and pool.
+    /// Handles a change of the pools or of the excluded addresses.
     fn invalidate(&mut self) {
         if std::mem::take(&mut self.caches.is_allocator_current) {
-            self.enqueue_services(Event::RangesOrPools);
-            self.enqueue_pools(Event::RangesOrPools, |_| true);
+            self.feeds.ranges.publish(&());
         }
-    }
-
-    /// Enqueues all Services, the oldest first, so that they are first to get an address.
-    pub(super) fn enqueue_services(&self, event: Event) {
-        let mut all: Vec<_> = self.caches.services.iter().collect();
-        all.sort_by_key(|(_, (service, _))| service.metadata.creation_timestamp.as_ref().map(|time| time.0));
-        for (name, _) in all {
-            self.enqueue(name.clone(), event);
-        }
-    }
-
-    /// Enqueues pools by name. A key with a namespace is an IPAddressPool.
-    pub(super) fn enqueue_pools(&self, event: Event, is_affected: impl Fn(&str) -> bool) {
-        let all = self.caches.native_pools.keys().chain(self.caches.metallb_pools.keys());
-        for name in all.filter(|name| is_affected(&name.name)) {
-            self.pool_queue.enqueue(WorkItem::new(name.clone(), Urgency::Debounced, event));
-        }
-    }
-
-    fn enqueue(&self, name: ObjectName, event: Event) {
-        self.service_queue.enqueue(WorkItem::new(name, Urgency::Now, event));
     }
 }

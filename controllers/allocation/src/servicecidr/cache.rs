@@ -9,10 +9,10 @@ use service_client::objects::{IpAddressWire, Lenient};
 use service_client::text::Text;
 use service_client::watch::cache::{Cache, ObjectName};
 use service_client::watch::stream::WatchEvent;
-use service_controllers_runtime::index::addresses::{Parent, service_address};
 
 use super::object::ServiceCidr;
 use super::plan::{self, Hold, Range};
+use crate::servicecidr::addresses::{Parent, service_address};
 
 #[derive(Default)]
 pub(super) struct CidrCache {
@@ -27,8 +27,8 @@ pub(super) struct CidrCache {
 }
 
 impl CidrCache {
-    /// Returns whether a ServiceCIDR has changed.
-    pub(super) fn apply_cidr_event(&mut self, event: WatchEvent<Lenient<ServiceCidr>>) -> bool {
+    /// Returns the ServiceCIDRs that have changed.
+    pub(super) fn apply_cidr_event(&mut self, event: WatchEvent<Lenient<ServiceCidr>>) -> Vec<ObjectName> {
         // If a restore of etcd undid our write, the next list returns the ServiceCIDR exactly as it is cached. `apply` then reports no
         // change, so the loop below would not forget the write.
         if let WatchEvent::Seen(cidr) = &event {
@@ -38,16 +38,12 @@ impl CidrCache {
         for (object, _) in &changed {
             self.forget_writes(&object.name);
         }
-        !changed.is_empty()
+        changed.into_iter().map(|(object, _)| object).collect()
     }
 
     /// Returns whether an address of a Service has changed.
     pub(super) fn apply_address_event(&mut self, event: WatchEvent<Lenient<IpAddressWire>>) -> bool {
-        let changed = self.addresses.apply(event, |object| {
-            let address = service_address(&object)?;
-            let parent = object.spec.parent_ref;
-            Some((address, Parent { namespace: parent.namespace.into(), name: parent.name.into() }))
-        });
+        let changed = self.addresses.apply(event, |object| service_address(&object));
         !changed.is_empty()
     }
 
@@ -63,7 +59,7 @@ impl CidrCache {
 
     /// Records that our patch has made this copy outdated, unless the watch has already delivered a newer version.
     pub(super) fn mark_outdated(&mut self, cidr: &Arc<ServiceCidr>) {
-        if self.cidrs().any(|cached| Arc::ptr_eq(cached, cidr)) {
+        if self.cidrs.get(&ObjectName::new("", cidr.name())).is_some_and(|cached| Arc::ptr_eq(cached, cidr)) {
             self.outdated.insert(cidr.name());
         }
     }
@@ -106,18 +102,18 @@ mod tests {
     #[test]
     fn a_relist_clears_the_outdated_mark_and_removes_unlisted_ranges() {
         let (mut cache, name) = (CidrCache::default(), Text::from("extra"));
-        assert!(cache.apply_cidr_event(cidr_event("5")));
+        assert_eq!(cache.apply_cidr_event(cidr_event("5")), [ObjectName::new("", "extra")]);
         let cidr = cache.current(&name).unwrap();
         cache.mark_outdated(&cidr);
         assert_eq!(cache.current(&name), None);
 
         for event in [WatchEvent::ListBegins, cidr_event("5"), WatchEvent::ListEnds] {
-            assert!(!cache.apply_cidr_event(event));
+            assert_eq!(cache.apply_cidr_event(event), []);
         }
         assert_eq!(cache.current(&name), Some(cidr));
 
         cache.apply_cidr_event(WatchEvent::ListBegins);
-        assert!(cache.apply_cidr_event(WatchEvent::ListEnds));
+        assert_eq!(cache.apply_cidr_event(WatchEvent::ListEnds), [ObjectName::new("", "extra")]);
         assert_eq!(cache.current(&name), None);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kube::Api;
+use kube::runtime::Controller;
 use kube::runtime::controller::Action;
 use kube::runtime::finalizer::{self, finalizer};
 use parking_lot::Mutex;
@@ -12,21 +13,21 @@ use service_client::api::{RequestError, RequestResult, Verb};
 use service_client::keys;
 use service_client::objects::{IpAddressWire, Lenient, ObjectKind};
 use service_client::status::request_error_of;
-use service_client::text::{Text, Uid};
+use service_client::text::Uid;
+use service_client::watch::cache::ObjectName;
 use service_client::watch::stream::WatchEvent;
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::addresses::Parent;
-use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::reconcile::{
-    Attempt, Error, Outcome, Patcher, Reconciler, WorkItem, WorkQueue, WriteTarget,
+use service_controller::controller::ControllerId;
+use service_controller::reconcile::{
+    Attempt, Error, Feed, Outcome, Patcher, Placeholder, Reconciler, WorkItem, WorkQueue, WriteTarget, itself,
 };
-use service_controllers_runtime::report::events::ObjectEvent;
-use service_controllers_runtime::report::trigger::Event;
-use service_controllers_runtime::startup::{Runtime, Watch};
+use service_controller::report::events::ObjectEvent;
+use service_controller::report::trigger::Event;
+use service_controller::startup::{Runtime, Watch};
 
 use super::cache::CidrCache;
 use super::object::{Ready, ServiceCidr};
 use super::plan::{self, Hold};
+use crate::servicecidr::addresses::Parent;
 
 /// While the deletion of a ServiceCIDR is blocked, its condition is updated at most once per interval. The condition names the blocking
 /// Services, so it would otherwise be rewritten each time one of them is deleted.
@@ -35,20 +36,22 @@ const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
 /// Adds the controller and its watches to `runtime`, if `runtime` has a queue for it. After a ServiceCIDR is deleted, the controller waits
 /// for `grace` so that allocators can notice the deletion.
 pub fn add_to(runtime: &mut Runtime, grace: Duration) {
-    let Some(queue) = runtime.queues().remove(&Controller::Cidrs) else { return };
+    let Some(queue) = runtime.queues().remove(&ControllerId::Cidrs) else { return };
     let (addresses, cidrs) = (runtime.watch(ObjectKind::Addresses), runtime.watch(ObjectKind::Cidrs));
     let controller = Arc::new(CidrController {
         api: Api::all(runtime.api().fenced_client()),
         patcher: runtime.patcher(),
         cache: Mutex::default(),
         addresses: addresses.clone(),
-        queue,
+        range_changes: Feed::default(),
+        coverage_changes: Feed::default(),
+        list_ends: Feed::default(),
         grace,
     });
     let (for_address_watch, for_cidr_watch) = (Arc::clone(&controller), Arc::clone(&controller));
     runtime.follow(addresses, &[], move |event| for_address_watch.on_address_event(event));
     runtime.follow(cidrs, &[], move |event| for_cidr_watch.on_cidr_event(event));
-    runtime.add_controller(Controller::Cidrs, controller);
+    runtime.add_controller(queue, controller);
 }
 
 struct CidrController {
@@ -57,13 +60,24 @@ struct CidrController {
     patcher: Patcher,
     cache: Mutex<CidrCache>,
     addresses: Watch,
-    queue: Arc<WorkQueue>,
+    range_changes: Feed<(ObjectName, Event)>,
+    /// A ServiceCIDR or an IPAddress has changed, which may block or unblock a deletion.
+    coverage_changes: Feed<()>,
+    list_ends: Feed<()>,
     grace: Duration,
 }
 
 impl Reconciler for CidrController {
-    fn enqueue_all(&self) {
-        self.enqueue(|_| true);
+    fn wiring(self: &Arc<Self>, queue: &Arc<WorkQueue>) -> Controller<Placeholder> {
+        let all_ranges = |this: &Self, ()| this.ranges_where(|_| true);
+        let deleted_ranges = |this: &Self, ()| this.ranges_where(|cidr| cidr.deleted().is_some());
+        Controller::for_stream(queue.track(self.range_changes.subscribe(), self, itself), queue.store())
+            .watches_stream(self.coverage_changes.subscribe(), queue.mapper(self, deleted_ranges))
+            .watches_stream(self.list_ends.subscribe(), queue.mapper(self, all_ranges))
+    }
+
+    fn first_work(&self) -> Vec<WorkItem<impl Into<ObjectName>>> {
+        self.ranges_where(|_| true)
     }
 
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
@@ -93,11 +107,13 @@ impl Reconciler for CidrController {
 impl CidrController {
     fn on_cidr_event(&self, event: WatchEvent<Lenient<ServiceCidr>>) {
         let is_end_of_list = matches!(event, WatchEvent::ListEnds);
-        let has_changed = self.cache.lock().apply_cidr_event(event);
-        // A change of one ServiceCIDR can affect the others, because they may cover the same addresses. There are few, so all are
-        // enqueued.
-        if is_end_of_list || has_changed {
-            self.enqueue_all();
+        let changed = self.cache.lock().apply_cidr_event(event);
+        if is_end_of_list {
+            return self.list_ends.publish(&());
+        }
+        for name in changed {
+            self.range_changes.publish(&(name, Event::RangeChanged));
+            self.coverage_changes.publish(&());
         }
     }
 
@@ -105,17 +121,16 @@ impl CidrController {
         let is_end_of_list = matches!(event, WatchEvent::ListEnds);
         let has_changed = self.cache.lock().apply_address_event(event);
         if is_end_of_list {
-            self.enqueue_all();
+            self.list_ends.publish(&());
         } else if has_changed {
-            self.enqueue(|cidr| cidr.deleted().is_some());
+            self.coverage_changes.publish(&());
         }
     }
 
-    fn enqueue(&self, is_affected: impl Fn(&ServiceCidr) -> bool) {
-        for cidr in self.cache.lock().cidrs().filter(|cidr| is_affected(cidr)) {
-            let key = Key::new(Controller::Cidrs, &Text::default(), &cidr.name());
-            self.queue.enqueue(WorkItem::new(key, Urgency::Now, Event::RangeChanged));
-        }
+    fn ranges_where(&self, is_affected: impl Fn(&ServiceCidr) -> bool) -> Vec<WorkItem<ObjectName>> {
+        let item =
+            |cidr: &Arc<ServiceCidr>| WorkItem::now(ObjectName::new("", cidr.name()), Event::RangeChanged);
+        self.cache.lock().cidrs().filter(|cidr| is_affected(cidr)).map(item).collect()
     }
 
     fn decide_removal(&self, cidr: &Arc<ServiceCidr>) -> Hold {

@@ -3,6 +3,7 @@
 //! `controller` has the reconciler, `cache` stores the watched objects, `plan` makes the decisions, and `object` decodes and patches a
 //! ServiceCIDR.
 
+pub mod addresses;
 mod cache;
 pub(crate) mod controller;
 pub(crate) mod object;

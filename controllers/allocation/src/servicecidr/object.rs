@@ -6,12 +6,11 @@ use kube::Resource;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
-
-use crate::cache::{Seconds, rfc3339};
-use crate::keys;
-use crate::objects::{IdentityWire, ObjectKind, stored};
-use crate::text::Text;
-use crate::watch::stream::Followed;
+use service_client::keys;
+use service_client::objects::metadata::{Seconds, rfc3339};
+use service_client::objects::{IdentityWire, ObjectKind, stored};
+use service_client::text::Text;
+use service_client::watch::stream::Followed;
 
 /// The reason of the Ready condition of a range that is being deleted.
 pub(crate) const TERMINATING: &str = "Terminating";
@@ -65,7 +64,7 @@ impl Followed for ServiceCidr {
 }
 
 /// The controller's watch reports invalid metadata as a decoding error, so that the cache skips the object.
-impl crate::objects::Watched for ServiceCidr {
+impl service_client::objects::Watched for ServiceCidr {
     const KIND: ObjectKind = ObjectKind::Cidrs;
 
     fn version(&self) -> &str {

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use service_client::objects::metadata::Seconds;
 
 use super::object::{Ready, ServiceCidr, TERMINATING};
-use crate::cache::Seconds;
-use crate::index::addresses::Parent;
+use crate::servicecidr::addresses::Parent;
 
 /// The allocators of a real API server may take this long to notice that a range is being deleted.
 pub const GRACE: Duration = Duration::from_secs(10);

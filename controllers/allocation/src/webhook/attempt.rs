@@ -43,8 +43,8 @@ pub(super) struct NamespaceState {
 impl NamespaceState {
     fn cached(cache: &LedgerCache, name: &str) -> Self {
         Self {
-            labels: cache.labels(name).clone(),
-            required_pool: cache.required_pool(name).map(str::to_owned),
+            labels: cache.namespaces.labels(name).clone(),
+            required_pool: cache.namespaces.required_pool(name).map(str::to_owned),
         }
     }
 }
@@ -166,7 +166,8 @@ pub(super) fn attempt<'a>(
     hints.avoided.extend(cache.releases.ports_released_within(SLOW_RELEASE));
     hints.leaked = claims.leaked(cache, at);
     hints.unconfirmed = cache
-        .unbound_addresses()
+        .unbound
+        .addresses()
         .filter(|(_, since)| since.elapsed() < LONGEST_REQUEST)
         .map(|(address, _)| Value::Address(address))
         .filter(|address| !hints.leaked.contains(address))

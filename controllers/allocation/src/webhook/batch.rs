@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use service_allocators::pools::{Share, required_pool};
 use service_client::error::with_causes;
+use service_client::objects::Stored;
 use service_client::status::request_error_of;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -30,7 +31,6 @@ use super::decide::Decision;
 use super::metrics::WebhookMetrics;
 use super::review::Change;
 use crate::ledger::Ledger;
-use crate::objects::Stored;
 
 /// A batch takes at most this many new requests from the queue.
 pub(super) const MAX_BATCH_SIZE: usize = 64;
@@ -154,6 +154,7 @@ impl Batcher {
                 to_retry.push((job, reply));
             } else {
                 if self.is_isolated && attempt.claim.is_some() && !job.is_superseded {
+                    attempt.decision.is_unclaimed = true;
                     attempt.decision.warnings.push(format!(
                         "{CLAIM_NOT_WRITTEN} to the Lease {}, so another replica may choose the same values; the webhook's log \
                          names the cause",

@@ -15,11 +15,11 @@ use k8s_openapi::api::networking::v1::IPAddress;
 use kube::{Api, Client};
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
+use service_client::objects::Stored;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::ledger::{Ledger, RecordKind};
-use crate::objects::Stored;
 
 /// How long a confirmation is kept. A request can use only a confirmation that began after the request arrived. After this time, all
 /// such requests have timed out.
@@ -86,7 +86,7 @@ impl Confirmer {
     /// The pool's addresses that have an IPAddress, but that no cached Service has.
     fn unbound_addresses_in(&self, pool: &str) -> Vec<String> {
         self.ledger.with(|cache| {
-            let unbound = cache.unbound_addresses().map(|(address, _)| Value::Address(address));
+            let unbound = cache.unbound.addresses().map(|(address, _)| Value::Address(address));
             let in_pool = unbound.filter(|value| cache.pool_state().pool_of(*value) == Some(pool));
             in_pool.map(|value| value.to_string()).take(MAX_READS).collect()
         })

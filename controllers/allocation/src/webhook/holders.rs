@@ -6,13 +6,13 @@ use k8s_openapi::api::networking::v1::IPAddress;
 use kube::{Api, Client};
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Value, taken_warning, values_of};
+use service_client::objects::Stored;
 use tokio::time::{Instant, timeout_at};
 
 use super::batch::call_deadline;
 use super::decide::{Decision, Reason};
 use super::review::Change;
 use crate::ledger::{Ledger, LedgerCache, RecordKind};
-use crate::objects::Stored;
 
 /// At most this many holders are read for one request.
 const MAX_READS: usize = 8;

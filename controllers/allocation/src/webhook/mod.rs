@@ -121,7 +121,8 @@ impl Webhook {
         let is_namespace_invalid = !dns_label(namespace).is_empty();
         is_namespace_invalid
             || self.ledger.with(|cache| {
-                let (namespace, required_pool) = (cache.labels(namespace), cache.required_pool(namespace));
+                let (namespace, required_pool) =
+                    (cache.namespaces.labels(namespace), cache.namespaces.required_pool(namespace));
                 Input { cache, change, namespace, required_pool, hints: &Hints::default(), now }
                     .is_trivial(stage)
             })

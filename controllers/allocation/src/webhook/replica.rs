@@ -10,7 +10,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use kube::{Api, Client};
 use service_allocators::ServiceKey;
+use service_allocators::pools::Kind;
 use service_api::names::dns_label;
+use service_client::objects::Stored;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -21,7 +23,6 @@ use super::decide::Decision;
 use super::review::{Change, Malformed, Subject};
 use super::{Request, Stage, Webhook, duplicate, holders};
 use crate::ledger::version_of;
-use crate::objects::Stored;
 
 /// The kinds of object that define which values a Service may not use.
 const KINDS_WITH_RULES: [&str; 2] = ["nodeportranges", "servicepools"];
@@ -35,11 +36,14 @@ pub enum ReviewError {
     /// The caches are not synced, or the replica is shutting down.
     #[error("the webhook is not ready")]
     NotReady,
-    /// The webhook would reject the request, but only on the evidence of a cache whose watch is failing.
+    /// The decision would rest on a cache whose watch is failing.
     #[error(
         "the webhook cannot check the Service, because its cache of {0} is stale; the webhook's log names the cause"
     )]
     Stale(&'static str),
+    /// Only a claim keeps other Services from the address that an update adds, and the Lease could not be written.
+    #[error("the webhook cannot add an address to the Service, because it cannot write its Lease")]
+    Unclaimed,
 }
 
 /// One of any number of replicas of the webhook.
@@ -91,6 +95,10 @@ impl Replica {
             (Some(decision), _) => decision,
             (None, Subject::Change(change)) => {
                 let mut decision = self.decide_unless_stale(stage, change, deadline).await?;
+                let adds_address = decision.chosen.iter().any(|value| value.kind() != Kind::Port);
+                if decision.is_unclaimed && adds_address && change.old.is_some() && !change.is_system {
+                    return Err(ReviewError::Unclaimed);
+                }
                 if stage == Stage::Mutate {
                     holders::warn(&mut decision, change, &self.webhook.ledger, &self.client, deadline).await;
                 }
@@ -106,31 +114,50 @@ impl Replica {
     }
 
     async fn wait_for_caches(&self, deadline: Instant) -> Result<(), ReviewError> {
-        while !self.webhook.ledger.with(|cache| cache.is_complete()) {
+        while !self.webhook.ledger.with(|cache| cache.kinds.is_complete()) {
             timeout_at(deadline, sleep(RETRY_INTERVAL)).await.map_err(|_| ReviewError::NotReady)?;
         }
         Ok(())
     }
 
-    /// A kind of object whose stale cache could make this rejection wrong. The kinds that define rules always matter. All kinds matter
-    /// if the rejection is for a full pool and the API server could not confirm that the pool is full.
-    fn stale_kind_affecting(&self, rejection: &Decision) -> Option<&'static str> {
-        let matters = |kind: &&str| rejection.is_unconfirmed || KINDS_WITH_RULES.contains(kind);
-        self.webhook.ledger.with(|cache| cache.stale_kinds().find(matters))
+    /// A kind of object whose cache is stale. The kinds that define rules always count, and the others only with `any_kind`.
+    fn stale_kind(&self, any_kind: bool) -> Option<&'static str> {
+        let counts = |kind: &&str| any_kind || KINDS_WITH_RULES.contains(kind);
+        self.webhook.ledger.with(|cache| cache.kinds.stale().find(counts))
     }
 
-    /// Decides a request, but does not reject it on the evidence of a stale cache: the pool may be gone, or have free values again.
-    /// Values are still chosen from a stale cache.
+    /// Waits for failing watches, which resume within seconds after a restart of the API server.
+    async fn wait_while_stale(
+        &self,
+        key: &ServiceKey,
+        any_kind: bool,
+        until: Instant,
+    ) -> Result<(), ReviewError> {
+        while let Some(kind) = self.stale_kind(any_kind) {
+            if timeout_at(until, sleep(RETRY_INTERVAL)).await.is_err() {
+                let error = ReviewError::Stale(kind);
+                tracing::warn!(namespace = key.namespace(), service = key.name(), "{error}");
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Decides a request, but not by stale rules, unless it is for a system Service. Nor does it reject a request on the evidence of a stale
+    /// cache: the pool may be gone, or have free values again. A stale cache of allocations is otherwise safe, because the API server
+    /// rejects a value that is in use.
     async fn decide_unless_stale(
         &self,
         stage: Stage,
         change: &Arc<Change>,
         deadline: Instant,
     ) -> Result<Decision, ReviewError> {
+        if stage == Stage::Mutate && !change.is_system {
+            self.wait_while_stale(&change.key, false, deadline).await?;
+        }
         let mut decision = self.decide(stage, change, deadline).await?;
         if !decision.rejects() {
-            let stale = self.webhook.ledger.with(|cache| cache.stale_kinds().next());
-            if let Some(kind) = stale.filter(|_| !decision.claim.is_empty()) {
+            if let Some(kind) = self.stale_kind(true).filter(|_| !decision.claim.is_empty()) {
                 decision.warnings.push(format!(
                     "the webhook's cache of {kind} is stale, so it may have chosen a value that is in use; the webhook's log names \
                      the cause"
@@ -138,18 +165,10 @@ impl Replica {
             }
             return Ok(decision);
         }
-        if self.stale_kind_affecting(&decision).is_none() {
+        if self.stale_kind(decision.is_unconfirmed).is_none() {
             return Ok(decision);
         }
-        // After a restart of the API server, the watches resume within a moment.
-        let wait_until = call_deadline(deadline);
-        while let Some(kind) = self.stale_kind_affecting(&decision) {
-            if timeout_at(wait_until, sleep(RETRY_INTERVAL)).await.is_err() {
-                let error = ReviewError::Stale(kind);
-                tracing::warn!(namespace = change.key.namespace(), service = change.key.name(), "{error}");
-                return Err(error);
-            }
-        }
+        self.wait_while_stale(&change.key, decision.is_unconfirmed, call_deadline(deadline)).await?;
         self.decide(stage, change, deadline).await
     }
 

@@ -16,10 +16,10 @@ use service_api::address::{Family, parse_lenient};
 use service_api::service::{
     cluster_ip, families, fill_cluster_ips, prepare_create, prepare_update_keeping_node_ports,
 };
+use service_client::objects::stored;
 
 use super::patch::{self, Operation, Withdrawn};
 use crate::ledger::version_of;
-use crate::objects::stored;
 
 /// Why a request body gets no response.
 #[derive(Debug, thiserror::Error)]

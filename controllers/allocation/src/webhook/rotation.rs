@@ -12,7 +12,7 @@ use kube::Client;
 use service_client::bounded::bounded;
 use service_client::error::with_causes;
 use service_client::status::request_error_of;
-use service_controllers_runtime::readiness::Pending;
+use service_controller::readiness::Pending;
 use service_tls::reload;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -208,7 +208,7 @@ mod tests {
     use kube::client::Body;
     use parking_lot::Mutex;
     use serde_json::{Value, json};
-    use service_controllers_runtime::readiness::Readiness;
+    use service_controller::readiness::Readiness;
     use tower::service_fn;
 
     use super::*;

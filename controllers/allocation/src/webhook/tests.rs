@@ -13,12 +13,12 @@ use rstest::rstest;
 use serde_json::{Value, json};
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value as PoolValue;
+use service_controller::report::metrics::WatchMetrics;
 
 use super::attempt::Job;
 use super::claim::{Claim, Outcome};
 use super::*;
 use crate::ledger::watch_cluster;
-use crate::report::metrics::WatchMetrics;
 
 const OWN_NAMESPACE: &str = "netplane";
 
@@ -38,7 +38,7 @@ fn webhook(share: Share, pool: Value) -> Webhook {
     webhook.ledger.with(|cache| {
         let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/16"]}});
         cache.set_cidr(&serde_json::from_value(cidr).unwrap());
-        cache.set_namespace("shop".into(), [("team".to_owned(), "gold".to_owned())].into());
+        cache.set_namespace("shop", [("team".to_owned(), "gold".to_owned())].into());
         cache.set_pool(serde_json::from_value(json!({"metadata": {"name": "gold"}, "spec": spec})).unwrap());
     });
     webhook
@@ -500,7 +500,7 @@ async fn the_cache_syncs_without_the_crds() {
     let shutdown = tokio_util::sync::CancellationToken::new();
     let (client, metrics) = (server_without_crds(), WatchMetrics::default());
     let (listed, work) = watch_cluster(&client, webhook.ledger(), metrics, Arc::default(), shutdown.clone());
-    assert!(!webhook.ledger.with(|cache| cache.is_complete()));
+    assert!(!webhook.ledger.with(|cache| cache.kinds.is_complete()));
     let work = tokio::spawn(work);
     listed.cancelled().await;
     let new = service("shop", &json!({}));
@@ -515,7 +515,7 @@ async fn the_cache_syncs_without_the_crds() {
 #[tokio::test(start_paused = true)]
 async fn a_replica_is_not_ready_until_the_cache_is_synced() {
     let webhook = webhook(Share::WHOLE, json!({}));
-    webhook.ledger.with(|cache| cache.expect_list("services"));
+    webhook.ledger.with(|cache| cache.kinds.expect_list("services"));
     let (replica, _batcher) = Replica::new(webhook, server_without_crds(), "default", "webhook");
     let body = admission_review("1", &service("shop", &json!({})), None).to_string();
     let result = replica.review(Stage::Mutate, body.as_bytes(), Duration::from_secs(10)).await;

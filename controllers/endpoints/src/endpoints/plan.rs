@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::cache::{Pod, Port, Seconds, Service, Target, rfc3339};
+use service_client::keys;
+use service_client::objects::metadata::{Seconds, rfc3339};
+use service_client::text::{Labels, Uid};
+
+use crate::cache::{Pod, Port, Service, Target};
 use crate::index::Index;
 use crate::index::endpoints::EndpointsObject;
-use crate::keys;
+use crate::index::verdict::{self, EndpointRules};
 use crate::subsets::{Repacker, Subset, SubsetAddress, digest};
 use crate::target_ports;
-use crate::text::{Labels, Uid};
-use crate::verdict::{self, EndpointRules};
 
 /// The maximum number of addresses in an `Endpoints` object.
 pub const CAPACITY: usize = 1000;

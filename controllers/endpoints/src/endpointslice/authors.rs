@@ -3,8 +3,9 @@
 //! `endpoints` is an atomic list, so whoever changes any endpoint becomes the field manager of the whole list.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use service_client::keys;
-use service_client::objects::{IgnoredValue, list};
+use service_client::objects::list;
 
 /// The field managers of upstream's EndpointSlice controller and of ours.
 const CONTROLLERS: [&str; 2] = ["kube-controller-manager", keys::USER_AGENT];
@@ -38,7 +39,7 @@ struct Entry {
 #[derive(Debug, Default, Deserialize)]
 struct Fields {
     #[serde(rename = "f:endpoints")]
-    endpoints: Option<IgnoredValue>,
+    endpoints: Option<IgnoredAny>,
 }
 
 impl SliceAuthors {

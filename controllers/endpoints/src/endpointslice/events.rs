@@ -3,18 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use service_controllers_runtime::report::warnings::Warnings;
+use service_client::text::Text;
+use service_controller::report::events::ObjectEvent;
+use service_controller::report::warnings::Warnings;
+use smallvec::SmallVec;
 
 use super::plan::SlicePlan;
 use super::plan::hints::HintOutcome;
-use smallvec::SmallVec;
-
 use crate::cache::{AddressType, Hinting, Service, Traffic};
 use crate::index::Index;
 use crate::index::pods::PodIndex;
-use crate::report::events::ObjectEvent;
-use crate::text::Text;
-use crate::verdict::EndpointRules;
+use crate::index::verdict::EndpointRules;
 
 /// What the earlier plans of one Service found.
 #[derive(Debug, Default)]
@@ -51,7 +50,7 @@ impl ServiceEvents {
             if let Some((family, _)) = self.hints.iter().find(|(_, has_hints)| *has_hints) {
                 let message =
                     format!("Topology Aware Hints has been disabled, addressType: {}", family.name());
-                notes.push(ObjectEvent::on(service, "TopologyAwareHintsDisabled", message));
+                notes.push(service.warning("TopologyAwareHintsDisabled", message));
             }
             self.hints.clear();
             return notes;
@@ -76,15 +75,12 @@ impl ServiceEvents {
             notes.push(match outcome {
                 HintOutcome::Given => {
                     let message = format!("Topology Aware Hints has been enabled, addressType: {family}");
-                    ObjectEvent {
-                        warning: false,
-                        ..ObjectEvent::on(service, "TopologyAwareHintsEnabled", message)
-                    }
+                    ObjectEvent { warning: false, ..service.warning("TopologyAwareHintsEnabled", message) }
                 }
                 HintOutcome::Withheld(withheld) => {
                     let message =
                         format!("{}: {}, addressType: {family}", withheld.cause.name(), withheld.detail);
-                    ObjectEvent::on(service, "TopologyAwareHintsDisabled", message)
+                    service.warning("TopologyAwareHintsDisabled", message)
                 }
             });
         }
@@ -114,9 +110,9 @@ impl ServiceEvents {
         let message = format!(
             "trafficDistribution {requested} has no effect: proxies ignore all hints because {count} of {ready} ready endpoints \
              have no zone (for example Pod {pod} on Node {node}); label the Node with {}",
-            crate::keys::ZONE
+            service_client::keys::ZONE
         );
-        Some(ObjectEvent::on(service, "TrafficDistributionIncomplete", message))
+        Some(service.warning("TrafficDistributionIncomplete", message))
     }
 
     /// Returns the Event about pods that are left out because they lack a Node, if any such pod has not been reported yet. `changed` has
@@ -146,6 +142,6 @@ impl ServiceEvents {
             "Error updating Endpoint Slices for Service {namespace}/{name}: skipping Pod {first} for Service \
              {namespace}/{name}: {cause}{more}"
         );
-        Some(ObjectEvent::on(service, "FailedToUpdateEndpointSlices", message))
+        Some(service.warning("FailedToUpdateEndpointSlices", message))
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::cache::{NamedPort, Pod, ServicePort, TargetPort};
 use crate::index::Index;
-use crate::verdict::{EndpointRules, LeftOut};
+use crate::index::verdict::{EndpointRules, LeftOut};
 
 /// Returns one line for each pod that is skipped, lacks a named target port, or has several ports with that name.
 #[must_use]

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use service_client::objects::metadata::Seconds;
+use service_client::text::Text;
 
-use crate::cache::{Node, Pod, Seconds, Service, Slice};
+use crate::cache::{Node, Pod, Service, Slice};
 use crate::index::topology::Topology;
-use crate::text::Text;
-use crate::verdict::EndpointRules;
+use crate::index::verdict::EndpointRules;
 
 /// The objects that a plan depends on, except the pods, which are in the [`Scope`].
 #[derive(Debug)]

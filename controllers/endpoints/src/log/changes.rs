@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use service_client::keys;
 use service_client::text::{Address, Text};
-use service_controllers_runtime::cache::{Endpoint, Ports, Slice};
-use service_controllers_runtime::index::NOT_READY;
-use service_controllers_runtime::report::format::reason::Reason;
-use service_controllers_runtime::report::format::{EndpointState, print_transition};
-use service_controllers_runtime::report::reconcile::EndpointChanges;
+use service_controller::report::format::{EndpointState, print_transition};
+use service_controller::report::reason::NOT_READY;
+use service_controller::report::reason::Reason;
+use service_controller::report::reconcile::EndpointChanges;
+
+use crate::cache::{Endpoint, Ports, Slice};
 
 /// Maps a pod name and an address to the endpoint and the ports of its slice.
 pub(super) type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
@@ -134,7 +135,7 @@ pub(super) fn affects_proxies(old: Option<&Arc<Slice>>, new: Option<&Arc<Slice>>
 pub(super) fn transitions(changes: &[Changed<'_>]) -> EndpointChanges {
     let mut line = EndpointChanges::default();
     for &Changed { endpoint, from, to, .. } in changes.iter().filter(|changed| changed.from != changed.to) {
-        line.transitions.extend(EndpointChanges::transition(endpoint, &print_transition(from, to)));
+        line.transitions.extend(super::entries::transition(endpoint, &print_transition(from, to)));
     }
     line
 }
@@ -169,16 +170,16 @@ pub(super) fn describe(
             Change::NotReady | Change::NotServing | Change::Removed => &mut line.left,
             _ => continue,
         };
-        list.extend(EndpointChanges::entry(changed.endpoint, reason.as_deref()));
+        list.extend(super::entries::entry(changed.endpoint, reason.as_deref()));
     }
     line
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::cache::Hints;
+    use crate::index::Index;
     use service_client::objects::EndpointWire;
-    use service_controllers_runtime::cache::Hints;
-    use service_controllers_runtime::index::Index;
 
     use super::*;
 

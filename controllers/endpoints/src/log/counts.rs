@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use service_controllers_runtime::cache::{AddressType, Endpoint, Service, Slice};
-use service_controllers_runtime::report::format::Readiness;
+use service_controller::report::format::Readiness;
 
 use super::verdict::kept_in;
+use crate::cache::{AddressType, Endpoint, Service, Slice};
 use crate::target_ports;
 
 /// Counts the endpoints of each IP family.

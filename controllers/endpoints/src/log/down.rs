@@ -3,16 +3,16 @@
 //! Most Services without endpoints are empty on purpose, so a Service counts only if it has a pod that is meant to run. The result depends
 //! on the caches alone. It is therefore the same after a restart, and at every log level.
 
-use service_controllers_runtime::cache::Service;
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::report::format::ServiceState;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::report::format::ServiceState;
 
 use super::{Logger, Name};
+use crate::cache::Service;
 
 impl Logger<'_> {
     /// The Services that are down. There are none for a standby, and while the watches of shadow mode are interrupted.
     pub(crate) fn services_down(&self) -> Vec<Name> {
-        if !self.covers(Controller::Slices) {
+        if !self.covers(ControllerId::Slices) {
             return Vec::new();
         }
         let mut down = Vec::new();
@@ -26,7 +26,7 @@ impl Logger<'_> {
     }
 
     fn is_down_in_all_families(&self, service: &Service) -> bool {
-        let key = Key::new(Controller::Slices, &service.namespace, &service.name);
+        let key = Key::new(ControllerId::Slices, &service.namespace, &service.name);
         let states = self.judge(&key, service).states(&self.slices(&key));
         !service.deleting
             && states.iter().all(|(_, state)| matches!(state, ServiceState::Down | ServiceState::NoneServing))

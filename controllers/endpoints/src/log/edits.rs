@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use service_client::text::Text;
-use service_controllers_runtime::cache::{Slice, SliceManager};
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::SliceOwner;
-use service_controllers_runtime::report::format::{SLICE_EDITED, SLICE_REMOVED};
+use service_controller::controller::{ControllerId, Key};
+use service_controller::report::format::{SLICE_EDITED, SLICE_REMOVED};
 
 use super::changes::{self, endpoints_of};
 use super::states::Described;
 use super::{Logger, Mode};
+use crate::cache::{Slice, SliceManager};
+use crate::index::SliceOwner;
 
 impl Logger<'_> {
     /// Call this when the cache has a watch event of a slice, and before the overlay sees it. `version` is the event's resource version.
@@ -22,7 +22,7 @@ impl Logger<'_> {
         version: u64,
     ) {
         let controller =
-            if *manager == SliceManager::Slices { Controller::Slices } else { Controller::Mirrors };
+            if *manager == SliceManager::Slices { ControllerId::Slices } else { ControllerId::Mirrors };
         let key = Key::new(controller, namespace, service);
         let is_repeated = old.map(|old| old.version) == new.map(|new| new.version);
         let Some(slice) = old.or(new).filter(|_| !is_repeated) else { return };

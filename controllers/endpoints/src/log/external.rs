@@ -4,9 +4,9 @@ use foldhash::HashMap;
 use service_client::keys;
 use service_client::objects::SliceWire;
 use service_client::text::Text;
-use service_controllers_runtime::cache;
 
 use super::{Logger, Name};
+use crate::cache;
 
 #[derive(Debug, Default)]
 pub(super) struct ExternalSlices {
@@ -31,7 +31,8 @@ impl Logger<'_> {
     pub(crate) fn slice_seen(&mut self, namespace: &Text, slice: &SliceWire) {
         let is_external = cache::manager(&slice.metadata).is_none()
             && slice.endpoints.iter().any(|endpoint| endpoint.conditions.ready != Some(false));
-        let service = cache::label(&slice.metadata, keys::SERVICE_NAME).filter(|_| is_external);
+        let service = service_client::objects::metadata::label(&slice.metadata, keys::SERVICE_NAME)
+            .filter(|_| is_external);
         let name = (namespace.clone(), slice.metadata.name.as_str().into());
         self.set_external(name, service.map(Text::from));
     }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use service_client::objects::ObjectKind;
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::report::format::INTERRUPTED;
-use service_controllers_runtime::startup::Watch;
+use service_controller::controller::ControllerId;
+use service_controller::report::format::INTERRUPTED;
+use service_controller::startup::Watch;
 
 use super::{Log, Logger, Mode};
 
@@ -115,8 +115,8 @@ impl Logger<'_> {
         watches.working_ticks = 0;
         if std::mem::take(&mut self.log.mode) == Mode::Shadow {
             let (controller, unconfirmed_ms) =
-                (Controller::Slices.name(), u64::try_from(length.as_millis()).ok());
-            tracing::info!(target: Controller::Slices.names().target, controller, unconfirmed_ms, "{INTERRUPTED}");
+                (ControllerId::Slices.name(), u64::try_from(length.as_millis()).ok());
+            tracing::info!(target: ControllerId::Slices.names().target, controller, unconfirmed_ms, "{INTERRUPTED}");
         }
     }
 

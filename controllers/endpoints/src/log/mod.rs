@@ -13,6 +13,7 @@ mod changes;
 mod counts;
 mod down;
 mod edits;
+mod entries;
 mod external;
 mod interruptions;
 mod ports;
@@ -29,13 +30,13 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use service_client::text::Text;
-use service_controllers_runtime::cache::Slice;
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::Index;
-use service_controllers_runtime::report::format::Verdict;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::report::format::Verdict;
 use tokio::time::Instant;
 
 pub(crate) use self::services::describe_change;
+use crate::cache::Slice;
+use crate::index::Index;
 use crate::key_state::{KeyState, slices_of};
 
 /// The namespace and the name of an object.
@@ -92,7 +93,7 @@ pub(crate) struct Logger<'a> {
     pub(crate) log: &'a mut Log,
     pub(crate) index: &'a Index,
     pub(crate) keys: &'a HashMap<Key, KeyState>,
-    pub(crate) running: &'a BTreeSet<Controller>,
+    pub(crate) running: &'a BTreeSet<ControllerId>,
 }
 
 impl Logger<'_> {
@@ -101,10 +102,10 @@ impl Logger<'_> {
     }
 
     /// Whether the slices of a controller are logged. Shadow mode also logs while the EndpointSlice controller waits for Nodes.
-    fn covers(&self, controller: Controller) -> bool {
+    fn covers(&self, controller: ControllerId) -> bool {
         match self.log.mode {
             Mode::Off => false,
-            Mode::Shadow if controller == Controller::Slices => true,
+            Mode::Shadow if controller == ControllerId::Slices => true,
             Mode::Shadow | Mode::Writing => self.running.contains(&controller),
         }
     }
@@ -118,7 +119,7 @@ impl Logger<'_> {
 /// The key of the other controller that writes slices for the same Service.
 fn other_controller(key: &Key) -> Key {
     let controller =
-        if key.controller == Controller::Slices { Controller::Mirrors } else { Controller::Slices };
+        if key.controller == ControllerId::Slices { ControllerId::Mirrors } else { ControllerId::Slices };
     Key { controller, ..key.clone() }
 }
 

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use service_client::text::Text;
-use service_controllers_runtime::cache::{Pod, Protocol, Service, ServicePort, TargetPort};
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::index::PodUpdate;
-use service_controllers_runtime::report::format::{PORT, PORT_SUSPICION_ENDED, PORT_UNDECLARED};
+use service_controller::controller::ControllerId;
+use service_controller::report::format::{PORT, PORT_SUSPICION_ENDED, PORT_UNDECLARED};
 
 use super::{Logger, Name, describe_change};
+use crate::cache::{Pod, Protocol, Service, ServicePort, TargetPort};
+use crate::index::PodUpdate;
 
-const TARGET: &str = Controller::Slices.names().target;
+const TARGET: &str = ControllerId::Slices.names().target;
 
 type Target = (i32, Protocol);
 
@@ -61,7 +61,7 @@ impl ExpectedPort {
 impl Logger<'_> {
     /// Otherwise the order of events may be that of a list, so no pod is blamed.
     fn follows_pods(&self) -> bool {
-        self.covers(Controller::Slices)
+        self.covers(ControllerId::Slices)
     }
 
     /// Call this when the cache has a new, changed or deleted pod.
@@ -184,7 +184,7 @@ fn log(
 ) {
     tracing::info!(
         target: TARGET,
-        controller = Controller::Slices.name(),
+        controller = ControllerId::Slices.name(),
         namespace = &**namespace,
         service = &**service,
         { PORT } = format!("{number}/{}", protocol.name()),

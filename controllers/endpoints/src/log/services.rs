@@ -2,17 +2,16 @@
 
 use service_client::objects::ServiceSpecWire;
 use service_client::text::{Labels, Text};
-use service_controllers_runtime::cache::{Service, TargetPort};
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::index::ServiceChange;
-use service_controllers_runtime::line_of;
-use service_controllers_runtime::report::format::{
+use service_controller::controller::{ControllerId, Key};
+use service_controller::line_of;
+use service_controller::report::format::{
     POLICY, PORTS_CHANGED, SERVICE_DELETED, ServiceState, TRAFFIC_POLICY_CHANGED,
 };
-use service_controllers_runtime::report::reconcile::EndpointChanges;
+use service_controller::report::reconcile::EndpointChanges;
 
 use super::{Logger, Mode, Name, ServiceLog};
-use crate::controller::Key;
+use crate::cache::{Service, TargetPort};
+use crate::index::ServiceChange;
 use crate::target_ports;
 
 /// The fields of a Service that only the proxies act on.
@@ -26,7 +25,7 @@ pub(super) struct Routing {
 
 impl Logger<'_> {
     /// The controller in whose name a change of a Service is logged, or `None` if this process logs nothing.
-    fn first_controller(&self) -> Option<Controller> {
+    fn first_controller(&self) -> Option<ControllerId> {
         self.running.first().copied().filter(|_| self.log.mode != Mode::Off)
     }
 
@@ -74,7 +73,7 @@ impl Logger<'_> {
 
     fn service_updated(&mut self, name: Name, old: &Service, new: &Service, version: u64) {
         let Some(controller) = self.first_controller() else { return };
-        if controller == Controller::Slices
+        if controller == ControllerId::Slices
             && new.ports != old.ports
             && let Some(objects) = self.index.namespace(&name.0)
         {

@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use service_client::text::Text;
-use service_controllers_runtime::cache::{Endpoint, Slice};
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::PodUpdate;
-use service_controllers_runtime::report::format::reason::Reason;
-use service_controllers_runtime::report::format::{EndpointState, SLICES_CHANGED, print_newest};
-use service_controllers_runtime::report::reconcile::EndpointChanges;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::report::format::{EndpointState, SLICES_CHANGED, print_newest};
+use service_controller::report::reason::Reason;
+use service_controller::report::reconcile::EndpointChanges;
 use tokio::time::Instant;
 
 use super::changes::{self, Change, Changed, endpoints_of};
 use super::states::Described;
 use super::{Logger, Mode, Name, newest_version};
+use crate::cache::{Endpoint, Slice};
+use crate::index::PodUpdate;
 use crate::key_state::cached_slices;
 
 /// How many changes of a pod are remembered while the watch of slices is behind.
@@ -93,7 +93,7 @@ impl Logger<'_> {
                     .is_some_and(|(objects, pod)| objects.pods.pod_of(&key.name, pod).is_some())
             };
             changed.reason(|| match change {
-                _ if key.controller == Controller::Mirrors => {
+                _ if key.controller == ControllerId::Mirrors => {
                     (change == Change::NotReady).then(|| Reason::NotReady.print(None))
                 }
                 Change::Added => is_cached().then(|| index.why_left(key, endpoint))?,
@@ -141,7 +141,7 @@ impl Logger<'_> {
 
     /// Logs the slices of a new Service, if the watch has delivered them first.
     pub(super) fn log_earlier_slices(&mut self, name: &Name) {
-        for controller in [Controller::Slices, Controller::Mirrors] {
+        for controller in [ControllerId::Slices, ControllerId::Mirrors] {
             let key = Key::new(controller, &name.0, &name.1);
             let slices = self.slices(&key);
             if let Some(first) = slices.first() {
@@ -157,7 +157,7 @@ impl Logger<'_> {
         after: &[Arc<Slice>],
     ) -> Option<String> {
         let logged =
-            &mut self.causes(key)?.logged_versions[usize::from(key.controller == Controller::Mirrors)];
+            &mut self.causes(key)?.logged_versions[usize::from(key.controller == ControllerId::Mirrors)];
         let old = logged.unwrap_or_else(|| newest_version(before.unwrap_or(after)));
         let new = *logged.insert(if before.is_some() { newest_version(after) } else { old });
         Some(print_newest(old, new))
@@ -177,7 +177,7 @@ impl Logger<'_> {
             {
                 // Such a pod is in no slice, so no write would show that it has gone.
                 for (service, _) in &update.change.services {
-                    let key = Key::new(Controller::Slices, &update.namespace, service);
+                    let key = Key::new(ControllerId::Slices, &update.namespace, service);
                     if self.misses_pod(&key) {
                         self.log_verdict(&(key.namespace, key.name), None);
                     }
@@ -195,7 +195,7 @@ impl Logger<'_> {
             None => objects.pods.services_of(pod).iter().collect(),
         };
         for service in services {
-            let key = Key::new(Controller::Slices, namespace, service);
+            let key = Key::new(ControllerId::Slices, namespace, service);
             self.compare_soon((namespace.clone(), service.clone()));
             let line = self.explain(&key, version, |name| name == pod);
             let ready = objects.pods.pod_of(service, pod).filter(|pod| pod.ready && !pod.terminating);
@@ -219,7 +219,7 @@ impl Logger<'_> {
 
     /// Call this when the cache has a Service with another selector or `targetPort`, which `change` describes.
     pub(super) fn service_changed_in_shadow(&mut self, name: &Name, change: Text, version: u64) {
-        let key = Key::new(Controller::Slices, &name.0, &name.1);
+        let key = Key::new(ControllerId::Slices, &name.0, &name.1);
         let Some(pods) = self.index.namespace(&name.0).map(|objects| &objects.pods) else { return };
         let mut line =
             self.explain(&key, version, |pod| pods.get(pod).is_some() && pods.pod_of(&name.1, pod).is_none());
@@ -271,7 +271,7 @@ impl Logger<'_> {
             causes.unexplained.retain(|endpoint| {
                 let reason = endpoint.pod().filter(|pod| is_affected(pod)).and_then(|_| why_left(endpoint));
                 if let Some(reason) = &reason {
-                    line.left.extend(EndpointChanges::entry(endpoint, Some(reason)));
+                    line.left.extend(super::entries::entry(endpoint, Some(reason)));
                 }
                 reason.is_none()
             });

@@ -6,19 +6,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use service_controllers_runtime::cache::{Endpoint, Slice};
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::Index;
-use service_controllers_runtime::report::format::{
-    LASTED_MS, MISSING_ENDPOINTS, SLICES_CURRENT, STALE_ENDPOINTS,
-};
+use service_controller::controller::{ControllerId, Key};
+use service_controller::report::format::{LASTED_MS, MISSING_ENDPOINTS, SLICES_CURRENT, STALE_ENDPOINTS};
 use tokio::time::Instant;
 
 use super::verdict::endpoints_in;
 use super::{Logger, Name, other_controller};
-use crate::verdict::EndpointRules;
+use crate::cache::{Endpoint, Slice};
+use crate::index::Index;
+use crate::index::verdict::EndpointRules;
 
-const TARGET: &str = Controller::Slices.names().target;
+const TARGET: &str = ControllerId::Slices.names().target;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Difference {
@@ -39,7 +37,7 @@ pub(super) struct OutOfDate {
 impl OutOfDate {
     fn end(&self, (namespace, service): &Name) {
         if self.is_logged {
-            let controller = Controller::Slices.name();
+            let controller = ControllerId::Slices.name();
             tracing::info!(target: TARGET, controller, namespace = &**namespace, service = &**service, "{SLICES_CURRENT}");
         }
     }
@@ -61,7 +59,7 @@ impl Logger<'_> {
     /// Logs the differences that have lasted for `grace`, and the end of those that were logged.
     pub(super) fn compare_slices_with_pods(&mut self, grace: Duration) {
         for (name, mut earlier) in std::mem::take(&mut self.log.comparisons) {
-            let key = Key::new(Controller::Slices, &name.0, &name.1);
+            let key = Key::new(ControllerId::Slices, &name.0, &name.1);
             let slices = [self.slices(&key), self.slices(&other_controller(&key))].concat();
             let found = difference(self.index, &name, &slices).filter(|_| !self.log.external.serve(&name));
             if let Some(ended) = earlier.take_if(|earlier| Some(earlier.difference) != found) {
@@ -74,7 +72,7 @@ impl Logger<'_> {
             if lasted >= grace && !std::mem::replace(&mut current.is_logged, true) {
                 tracing::warn!(
                     target: TARGET,
-                    controller = Controller::Slices.name(),
+                    controller = ControllerId::Slices.name(),
                     namespace = &*name.0,
                     service = &*name.1,
                     { LASTED_MS } = u64::try_from(lasted.as_millis()).ok(),

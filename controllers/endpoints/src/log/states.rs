@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use service_client::text::Text;
-use service_controllers_runtime::cache::{Endpoint, Service, Slice};
-use service_controllers_runtime::clock::ReconcileId;
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::enabled_of;
-use service_controllers_runtime::report::format::{
+use service_controller::clock::ReconcileId;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::enabled_of;
+use service_controller::report::format::{
     KEEPING_ENDPOINTS, NO_READY_ENDPOINT, STARTED, STATE_CHANGED, STOPPED_KEEPING, ServiceState, Verdict,
     WATCHING, WITHOUT_NODES, event, print_newest, print_readiness,
 };
-use service_controllers_runtime::report::reconcile::EndpointChanges;
+use service_controller::report::reconcile::EndpointChanges;
 use tokio::time::Instant;
 
 use super::counts::count;
 use super::verdict::{Judge, can_be_kept};
 use super::{Logger, Mode, Name, newest_version, other_controller};
-use crate::verdict::EndpointRules;
+use crate::cache::{Endpoint, Service, Slice};
+use crate::index::verdict::EndpointRules;
 
 /// After a Service was added or changed, its verdict waits this long for its slices to follow.
 const SLICE_DELAY: Duration = Duration::from_secs(5);
@@ -34,13 +34,13 @@ pub(super) struct Described<'a> {
 
 impl<'a> Logger<'a> {
     /// Starts the log of a controller. Only `run` logs in shadow mode.
-    pub(crate) fn start(&mut self, controller: Controller, is_shadow: bool) {
+    pub(crate) fn start(&mut self, controller: ControllerId, is_shadow: bool) {
         if !is_shadow {
             self.log.mode = Mode::Writing;
-            if controller == Controller::Slices {
+            if controller == ControllerId::Slices {
                 self.log_start(STARTED);
             }
-        } else if controller == Controller::Slices {
+        } else if controller == ControllerId::Slices {
             self.start_watching();
         }
     }
@@ -71,10 +71,10 @@ impl<'a> Logger<'a> {
         let sets =
             namespaces.flat_map(|namespace| namespace.slices.values().chain(namespace.mirrors.values()));
         let newest = sets.map(|set| newest_version(set.slices())).max().unwrap_or(0);
-        let controller = Controller::Slices.name();
+        let controller = ControllerId::Slices.name();
         // Without quotes, readers of the text format would take the field for a part of `newest`.
         let without_nodes = self.index.nodes_are_unknown.then_some("true");
-        tracing::info!(target: Controller::Slices.names().target, controller, newest, { WITHOUT_NODES } = without_nodes, "{message}");
+        tracing::info!(target: ControllerId::Slices.names().target, controller, newest, { WITHOUT_NODES } = without_nodes, "{message}");
     }
 
     /// Call this after a reconcile that had nothing to write.
@@ -115,9 +115,9 @@ impl<'a> Logger<'a> {
     /// The key under which a Service is logged, or `None` if this process does not log it.
     pub(super) fn key_of(&self, (namespace, name): &Name) -> Option<Key> {
         let controllers: &[_] = if self.index.service(namespace, name)?.selects_pods() {
-            &[Controller::Slices]
+            &[ControllerId::Slices]
         } else {
-            &[Controller::Mirrors, Controller::Slices]
+            &[ControllerId::Mirrors, ControllerId::Slices]
         };
         let controller = controllers.iter().find(|controller| self.covers(**controller))?;
         Some(Key::new(*controller, namespace, name))
@@ -232,7 +232,7 @@ impl<'a> Logger<'a> {
             return self.newest_in_shadow(key, before, after);
         }
         // Some writes of mirrored slices are only logged at DEBUG, so their sequence of versions would have gaps.
-        (key.controller == Controller::Slices)
+        (key.controller == ControllerId::Slices)
             .then(|| print_newest(newest_version(before.unwrap_or(after)), newest_version(after)))
     }
 }
@@ -240,7 +240,7 @@ impl<'a> Logger<'a> {
 /// Whether the controller in `key` publishes the Service's endpoints, so that its slices are the ones to count.
 fn counts_endpoints(key: &Key, service: &Service, slices: &[Arc<Slice>], verdict: Verdict) -> bool {
     match key.controller {
-        Controller::Slices => service.selects_pods(),
+        ControllerId::Slices => service.selects_pods(),
         _ => !service.selects_pods() && (!slices.is_empty() || verdict.state == ServiceState::Down),
     }
 }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use service_client::keys::{MANAGED_BY, MIRROR_MANAGER};
-use service_controllers_runtime::cache::{AddressType, Endpoint, Service, ServicePort, Slice, TargetPort};
-use service_controllers_runtime::index::Index;
-use service_controllers_runtime::report::format::{ServiceState, Verdict};
-use service_controllers_runtime::verdict::EndpointRules;
+use service_controller::report::format::{ServiceState, Verdict};
+
+use crate::cache::{AddressType, Endpoint, Service, ServicePort, Slice, TargetPort};
+use crate::index::Index;
+use crate::index::verdict::EndpointRules;
 
 /// Everything that decides the state of a Service, apart from the slices of one controller. The log and the gauge both use it.
 pub(super) struct Judge<'a> {
@@ -53,7 +54,9 @@ impl Judge<'_> {
             states.map(|(_, state)| state).min().map(Verdict::from)
         } else {
             let is_dual_stack = service.families.len() > 1;
-            Verdict::worst_of(states.map(|(family, state)| (is_dual_stack.then_some(family), state)))
+            Verdict::worst_of(
+                states.map(|(family, state)| (family.family().filter(|_| is_dual_stack), state)),
+            )
         };
         verdict.unwrap_or_default()
     }

@@ -10,18 +10,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use service_client::text::{Labels, Text};
-use service_controllers_runtime::cache::{AddressType, Pod, Service, Slice};
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::{Index, NOT_READY};
-use service_controllers_runtime::report::format::reason::{self, Kind, Reason};
-use service_controllers_runtime::report::format::{
-    Entry, ServiceState, Verdict, parse_entries, print_entries,
-};
-use service_controllers_runtime::report::reconcile::EndpointChanges;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::report::format::{Entry, ServiceState, Verdict, parse_entries, print_entries};
+use service_controller::report::reason::{self, Kind, NOT_READY, Reason};
+use service_controller::report::reconcile::EndpointChanges;
 
 use super::states::Described;
 use super::verdict::endpoints_in;
 use super::{Logger, Name, ServiceLog};
+use crate::cache::{AddressType, Pod, Service, Slice};
+use crate::index::Index;
 
 /// An outage gets at most this many different reasons. A limit is needed because a client can put any reason into a pod's status.
 const MAX_REASONS: usize = 16;
@@ -196,14 +194,15 @@ impl Logger<'_> {
         let is_outage = matches!(verdict.state, ServiceState::Down | ServiceState::NoneServing);
         let service = index.service(&key.namespace, &key.name);
         let service = service.filter(|service| is_outage && service.selects_pods());
-        let (Some(service), Some(logged), Controller::Slices) = (service, self.service(key), key.controller)
+        let (Some(service), Some(logged), ControllerId::Slices) =
+            (service, self.service(key), key.controller)
         else {
             return;
         };
         let families = service
             .slice_families()
             .iter()
-            .filter(|family| verdict.family.is_none_or(|only| only == **family));
+            .filter(|family| verdict.family.is_none_or(|only| Some(only) == family.family()));
         let endpoints = families.flat_map(|family| endpoints_in(slices, *family));
         let serving = endpoints.filter(|endpoint| endpoint.serving == Some(true)).count();
         let selected = unfinished_pods(index, key).count();
@@ -213,7 +212,7 @@ impl Logger<'_> {
         // The pod that ends a time without pods is logged whatever its reason is.
         logged.waiting.take_if(|_| selected == 0);
         let waiting = logged.waiting.get_or_insert_default();
-        waiting.family = verdict.family;
+        waiting.family = verdict.family.map(AddressType::from);
         waiting.has_pods = selected > 0;
         if selected > 0 {
             waiting.follow_endpoints(line);
@@ -286,7 +285,7 @@ impl Logger<'_> {
         let Some((pod, _)) = objects.pods.get(name) else { return };
         for service in objects.pods.services_of(name).iter().filter_map(|name| objects.services.get(name)) {
             let name: Name = (service.namespace.clone(), service.name.clone());
-            let is_writing = self.is_writing(&Key::new(Controller::Slices, &name.0, &name.1));
+            let is_writing = self.is_writing(&Key::new(ControllerId::Slices, &name.0, &name.1));
             let Some(ServiceLog { waiting: Some(waiting), causes, .. }) = self.log.services.get_mut(&name)
             else {
                 continue;

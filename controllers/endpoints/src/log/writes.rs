@@ -5,27 +5,28 @@ use std::sync::Arc;
 
 use service_client::keys;
 use service_client::text::Address;
-use service_controllers_runtime::cache::{Ports, Slice};
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::{Index, NOT_READY};
-use service_controllers_runtime::line_of;
-use service_controllers_runtime::reconcile::Attempt;
-use service_controllers_runtime::report::format::EndpointState;
-use service_controllers_runtime::report::metrics::Planned;
-use service_controllers_runtime::report::reconcile::EndpointChanges;
-use service_controllers_runtime::report::trigger::Event;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::line_of;
+use service_controller::reconcile::Attempt;
+use service_controller::report::format::EndpointState;
+use service_controller::report::metrics::Planned;
+use service_controller::report::reason::NOT_READY;
+use service_controller::report::reconcile::EndpointChanges;
+use service_controller::report::trigger::Event;
 use tokio::time::Instant;
 
 use super::changes::{self, Change, Changed, Endpoints, endpoints_of};
 use super::states::Described;
 use super::{Logger, Mode};
+use crate::cache::{Ports, Slice};
+use crate::index::Index;
 use crate::requests::slices::SliceWrite;
 use crate::target_ports;
 
 /// Records that a write has failed, and that no reconcile has succeeded since. The API server may have stored the write nevertheless.
 #[derive(Debug)]
 pub(super) struct FailedWrite {
-    controller: Controller,
+    controller: ControllerId,
     /// When the first reconcile with a failed write began.
     since: Instant,
     /// The slices, as the log has last reported them.
@@ -63,7 +64,7 @@ impl Logger<'_> {
             self.await_slices((key.namespace.clone(), key.name.clone()));
         } else {
             let mut line = self.describe(attempt, before, &changes);
-            line.is_only_metadata = key.controller == Controller::Mirrors
+            line.is_only_metadata = key.controller == ControllerId::Mirrors
                 && (line.was, line.event) == (None, None)
                 && stored.iter().all(is_only_metadata);
             attempt.changed_endpoints(line);
@@ -178,7 +179,7 @@ fn with_writes(slices: &[Arc<Slice>], writes: &[SliceWrite]) -> Vec<Arc<Slice>> 
 
 /// Warns if pods that became ready endpoints lack a named `targetPort`.
 fn warn_of_missing_ports(index: &Index, key: &Key, changes: &[Changed<'_>]) {
-    if key.controller == Controller::Slices
+    if key.controller == ControllerId::Slices
         && let Some(service) = index.service(&key.namespace, &key.name)
         && !target_ports::all_by_number(service)
         && let Some(namespace) = index.namespace(&key.namespace)

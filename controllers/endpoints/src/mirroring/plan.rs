@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt};
+use service_client::keys;
+use service_client::text::{Address, Labels, Text, Uid};
 
 use crate::cache::{AddressType, Endpoint, Owner, Ports, Slice, Target};
 use crate::index::endpoints::EndpointsObject;
-use crate::keys;
 use crate::requests::slices::SliceWrite;
 use crate::subsets::{Repacker, Subset, SubsetAddress};
-use crate::text::{Address, Labels, Text, Uid};
 
 /// The writes for an `Endpoints` object, and the counts that its metrics and Events report.
 #[derive(Clone, Debug, Default)]

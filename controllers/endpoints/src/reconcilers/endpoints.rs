@@ -3,17 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kube::runtime::Controller;
 use serde::de::IgnoredAny;
 use service_client::api::{RequestError, RequestResult, Verb};
 use service_client::objects::{MetaWire, ObjectKind};
-use service_controllers_runtime::cache;
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::endpoints::EndpointsObject;
-use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler, WriteTarget};
-use service_controllers_runtime::report::events::ObjectEvent;
+use service_client::watch::cache::ObjectName;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::pacing::Urgency;
+use service_controller::reconcile::{
+    Attempt, Error, Outcome, Placeholder, Reconciler, WorkItem, WorkQueue, WriteTarget,
+};
+use service_controller::report::trigger::Event;
 
+use super::endpointslice::{service_itself, services_of_pod};
+use crate::cache;
+use crate::changes::Edit;
 use crate::context::{Context, requires_read};
 use crate::endpoints::plan::{self, Desired};
+use crate::index::endpoints::EndpointsObject;
 use crate::requests::endpoints as requests;
 use crate::state::State;
 
@@ -44,16 +51,18 @@ impl PlannedWrite {
 }
 
 impl Reconciler for EndpointsController {
-    /// Enqueues every Service, and every Endpoints object without a Service. As in upstream, an object that has no Service at start-up is
-    /// treated as a leftover.
-    fn enqueue_all(&self) {
-        self.0.update(|state| {
-            state.shadows_endpoints = self.0.api.is_shadow();
-            state.start(Controller::Endpoints, |namespace| {
-                let objects = namespace.endpoints.iter().filter(|(_, object)| !object.is_lock());
-                namespace.services.keys().chain(objects.map(|(name, _)| name)).collect()
-            });
-        });
+    fn wiring(self: &Arc<Self>, queue: &Arc<WorkQueue>) -> Controller<Placeholder> {
+        let (context, feeds) = (&self.0, self.0.feeds(ControllerId::Endpoints));
+        Controller::for_stream(
+            queue.track(feeds.services.subscribe(), context, service_itself),
+            queue.store(),
+        )
+        .watches_stream(feeds.pods.subscribe(), queue.mapper(context, services_of_pod))
+        .watches_stream(feeds.endpoints.subscribe(), queue.mapper(context, service_of_endpoints))
+    }
+
+    fn first_work(&self) -> Vec<WorkItem<impl Into<ObjectName>>> {
+        self.start()
     }
 
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
@@ -72,7 +81,24 @@ impl Reconciler for EndpointsController {
     }
 }
 
+/// The reconcile is debounced, because the object may have been deleted together with its Service.
+pub(crate) fn service_of_endpoints(context: &Context, edit: Edit) -> Vec<WorkItem> {
+    let event = if edit.is_gone { Event::EndpointsDeleted } else { Event::EndpointsChanged };
+    context.unless_held([WorkItem::new(edit.key, Urgency::Debounced, event)])
+}
+
 impl EndpointsController {
+    /// Returns every Service, and every Endpoints object without a Service. As in upstream, an object that has no Service at start-up is
+    /// treated as a leftover.
+    pub(crate) fn start(&self) -> Vec<WorkItem> {
+        let state = &mut *self.0.state.lock();
+        state.shadows_endpoints = self.0.api.is_shadow();
+        state.start(ControllerId::Endpoints, |namespace| {
+            let objects = namespace.endpoints.iter().filter(|(_, object)| !object.is_lock());
+            namespace.services.keys().chain(objects.map(|(name, _)| name)).collect()
+        })
+    }
+
     /// Reads the object again if a failed write or a relist has left its state in doubt.
     async fn refresh(&self, attempt: &Attempt) -> RequestResult<()> {
         let key = attempt.key();
@@ -177,7 +203,7 @@ impl EndpointsController {
             state.end_requests(key);
             if let (Err(error), Some(service)) = (&result, state.index.service(namespace, name)) {
                 let (reason, message) = failure_event(verb, key, error);
-                attempt.emit_on_failure(ObjectEvent::on(service, reason, message));
+                attempt.emit_on_failure(service.warning(reason, message));
             }
             result
         })
@@ -255,7 +281,7 @@ mod tests {
         #[case] reason: &str,
         #[case] message: &str,
     ) {
-        let key = Key::new(Controller::Endpoints, &"shop".into(), &"web".into());
+        let key = Key::new(ControllerId::Endpoints, &"shop".into(), &"web".into());
         let error = RequestError::Rejected { code: 403, message: "denied".to_owned() };
         assert_eq!(failure_event(verb, &key, &error), (reason, format!("{message}: {error}")));
     }

@@ -3,16 +3,21 @@
 
 use std::sync::Arc;
 
+use kube::runtime::Controller;
 use service_client::api::RequestResult;
 use service_client::objects::ObjectKind;
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::endpoints::EndpointsObject;
-use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
-use service_controllers_runtime::report::events::ObjectEvent;
-use service_controllers_runtime::report::format::FOUND_CHANGES;
-use service_controllers_runtime::report::metrics::Planned;
+use service_client::watch::cache::ObjectName;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::{Attempt, Error, Outcome, Placeholder, Reconciler, WorkItem, WorkQueue};
+use service_controller::report::events::ObjectEvent;
+use service_controller::report::format::FOUND_CHANGES;
+use service_controller::report::metrics::Planned;
+use service_controller::report::trigger::Event;
 
+use super::endpointslice::{service_itself, service_of_slice};
+use crate::changes::Edit;
 use crate::context::Context;
+use crate::index::endpoints::EndpointsObject;
 use crate::mirroring::plan::{self, MirrorPlan};
 use crate::slices::changes_traffic;
 
@@ -30,15 +35,18 @@ enum Source {
 }
 
 impl Reconciler for MirrorController {
-    fn enqueue_all(&self) {
-        self.0.update(|state| {
-            state.start(Controller::Mirrors, |namespace| {
-                let without_selector =
-                    namespace.services.iter().filter(|(_, service)| service.selector.is_none());
-                without_selector.map(|(name, _)| name).chain(namespace.mirrors.keys()).collect()
-            });
-            state.log().start(Controller::Mirrors, self.0.api.is_shadow());
-        });
+    fn wiring(self: &Arc<Self>, queue: &Arc<WorkQueue>) -> Controller<Placeholder> {
+        let (context, feeds) = (&self.0, self.0.feeds(ControllerId::Mirrors));
+        Controller::for_stream(
+            queue.track(feeds.endpoints.subscribe(), context, endpoints_itself),
+            queue.store(),
+        )
+        .watches_stream(feeds.services.subscribe(), queue.mapper(context, service_itself))
+        .watches_stream(feeds.slices.subscribe(), queue.mapper(context, service_of_slice))
+    }
+
+    fn first_work(&self) -> Vec<WorkItem<impl Into<ObjectName>>> {
+        self.start()
     }
 
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
@@ -63,7 +71,23 @@ impl Reconciler for MirrorController {
     }
 }
 
+pub(crate) fn endpoints_itself(context: &Context, edit: Edit) -> Vec<WorkItem> {
+    let event = if edit.is_gone { Event::EndpointsDeleted } else { Event::EndpointsChanged };
+    context.unless_held([WorkItem::now(edit.key, event)])
+}
+
 impl MirrorController {
+    pub(crate) fn start(&self) -> Vec<WorkItem> {
+        let state = &mut *self.0.state.lock();
+        let work = state.start(ControllerId::Mirrors, |namespace| {
+            let without_selector =
+                namespace.services.iter().filter(|(_, service)| service.selector.is_none());
+            without_selector.map(|(name, _)| name).chain(namespace.mirrors.keys()).collect()
+        });
+        state.log().start(ControllerId::Mirrors, self.0.api.is_shadow());
+        work
+    }
+
     async fn source(&self, attempt: &Attempt) -> RequestResult<Source> {
         match self.cached_source(attempt.key()) {
             // The cache drops the addresses of objects that the Endpoints controller wrote. Such an object is mirrored after its Service
@@ -82,7 +106,7 @@ impl MirrorController {
         match (state.index.service(namespace, name), state.index.endpoints(namespace, name)) {
             (None, _) if is_undecodable(ObjectKind::Services) => Source::Unknown,
             (_, None) if is_undecodable(ObjectKind::Endpoints) => Source::Unknown,
-            (Some(service), _) if service.selects_pods() && state.running.contains(&Controller::Slices) => {
+            (Some(service), _) if service.selects_pods() && state.running.contains(&ControllerId::Slices) => {
                 Source::Pods
             }
             (Some(service), Some(endpoints))
@@ -121,7 +145,7 @@ impl MirrorController {
     /// Postpones the reconcile of a Service that gained a selector, until the EndpointSlice controller has tried to publish its pods. The
     /// attempt need not succeed, because the mirror may hold the quota that the new slices need.
     fn require_attempt_with_pods(&self, key: &Key) -> Result<(), Error> {
-        let key = Key { controller: Controller::Slices, ..key.clone() };
+        let key = Key { controller: ControllerId::Slices, ..key.clone() };
         let is_attempted = self.0.state.lock().keys.get(&key).is_some_and(|state| state.has_attempted_pods);
         if is_attempted { Ok(()) } else { Err(Error::Postponed) }
     }

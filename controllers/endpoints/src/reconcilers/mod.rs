@@ -1,4 +1,4 @@
-//! The `reconcile` function of each controller.
+//! The three controllers. Each begins with what it watches, and then has its `reconcile` function.
 
 pub(crate) mod endpoints;
 pub(crate) mod endpointslice;

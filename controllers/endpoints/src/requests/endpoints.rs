@@ -1,14 +1,14 @@
 //! Builds the requests that write `Endpoints` objects.
 
 use serde::Serialize;
+use service_client::api::{Verb, Write};
+use service_client::objects::ObjectKind;
 use service_client::protobuf::ContentType;
+use service_client::text::{Labels, Text};
 
 use super::{Meta, delete_body, protobuf};
-use crate::api::{Verb, Write};
 use crate::index::endpoints::EndpointsObject;
 use crate::subsets::{Subset, SubsetsBody};
-use crate::text::{Labels, Text};
-use service_client::objects::ObjectKind;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -7,9 +7,9 @@ mod protobuf;
 pub mod slices;
 
 use serde::Serialize;
+use service_client::text::{Labels, Text, Uid};
 
 use crate::cache::Owner;
-use crate::text::{Labels, Text, Uid};
 
 /// The metadata of a written object. With a UID and a resource version, the write succeeds only if the object has not changed since it was
 /// read.

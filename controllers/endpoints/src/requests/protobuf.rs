@@ -1,20 +1,18 @@
 //! The protobuf bodies of slices and Endpoints. They carry the same fields as the JSON bodies.
 
-use service_client::objects::messages::{
-    EndpointPort, EndpointSlice, EndpointSubset, Endpoints, Entry, ObjectMeta,
-};
 use service_client::objects::{
-    AddressWire, EndpointConditionsWire, EndpointWire, HintsWire, NamedWire, OwnerWire, PortWire, RefWire,
+    AddressWire, EndpointConditionsWire, EndpointWire, EndpointsWire, HintsWire, MetaWire, NamedWire,
+    OwnerWire, Pair, Pairs, PortWire, RefWire, SliceWire, SubsetPortWire, SubsetWire,
 };
 use service_client::protobuf::{encode, non_zero};
+use service_client::text::{Labels, Text, Uid};
 
 use super::Meta;
 use crate::cache::{Endpoint, Owner, Port, Slice, Target};
 use crate::subsets::{Subset, SubsetAddress};
-use crate::text::{Labels, Text, Uid};
 
 pub(super) fn slice(meta: &Meta<'_>, slice: &Slice) -> Vec<u8> {
-    let message = EndpointSlice {
+    let message = SliceWire {
         metadata: metadata(meta),
         endpoints: slice.endpoints.iter().map(|item| endpoint(item, meta.namespace)).collect(),
         ports: slice.ports.iter().map(slice_port).collect(),
@@ -54,7 +52,7 @@ fn slice_port(port: &Port) -> PortWire {
 
 pub(super) fn endpoints(meta: &Meta<'_>, subsets: &[Subset]) -> Vec<u8> {
     let addresses = |all: &[SubsetAddress]| all.iter().map(|item| address(item, meta.namespace)).collect();
-    let subset = |subset: &Subset| EndpointSubset {
+    let subset = |subset: &Subset| SubsetWire {
         addresses: addresses(&subset.ready),
         not_ready_addresses: addresses(&subset.not_ready),
         ports: subset.ports.iter().map(subset_port).collect(),
@@ -62,7 +60,7 @@ pub(super) fn endpoints(meta: &Meta<'_>, subsets: &[Subset]) -> Vec<u8> {
     encode(
         "v1",
         "Endpoints",
-        &Endpoints { metadata: metadata(meta), subsets: subsets.iter().map(subset).collect() },
+        &EndpointsWire { metadata: metadata(meta), subsets: subsets.iter().map(subset).collect() },
     )
 }
 
@@ -75,11 +73,11 @@ fn address(address: &SubsetAddress, namespace: &str) -> AddressWire {
     }
 }
 
-fn subset_port(port: &Port) -> EndpointPort {
-    EndpointPort {
+fn subset_port(port: &Port) -> SubsetPortWire {
+    SubsetPortWire {
         name: port.name.to_string(),
-        port: port.port.unwrap_or_default(),
-        protocol: port.protocol.name().to_owned(),
+        port: port.port,
+        protocol: Some(port.protocol.name().to_owned()),
         app_protocol: port.app_protocol.as_deref().map(str::to_owned),
     }
 }
@@ -100,13 +98,11 @@ fn reference(target: &Target, namespace: &str) -> RefWire {
     }
 }
 
-fn metadata(meta: &Meta<'_>) -> ObjectMeta {
+fn metadata(meta: &Meta<'_>) -> MetaWire {
     let entries = |map: &Labels| {
-        map.iter()
-            .map(|(key, value)| Entry { key: key.to_string(), value: value.as_bytes().to_vec() })
-            .collect()
+        Pairs(map.iter().map(|(key, value)| Pair(key.to_string(), value.to_string())).collect())
     };
-    ObjectMeta {
+    MetaWire {
         name: meta.name.to_owned(),
         generate_name: meta.generate_name.unwrap_or_default().to_owned(),
         namespace: meta.namespace.to_owned(),
@@ -116,7 +112,7 @@ fn metadata(meta: &Meta<'_>) -> ObjectMeta {
         annotations: entries(meta.annotations),
         owner_references: meta.owner_references.iter().map(owner).collect(),
         finalizers: meta.finalizers.iter().map(ToString::to_string).collect(),
-        ..ObjectMeta::default()
+        ..MetaWire::default()
     }
 }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use serde::{Serialize, Serializer};
+use service_client::api::{Verb, Write};
+use service_client::objects::ObjectKind;
 use service_client::protobuf::ContentType;
+use service_client::text::{Address, Text};
 
 use super::{Meta, delete_body, protobuf};
-use crate::api::{Verb, Write};
 use crate::cache::{AddressType, Endpoint, Hints, Ports, RefBody, Slice};
-use crate::text::{Address, Text};
-use service_client::objects::ObjectKind;
 
 /// A write of a slice.
 #[derive(Clone, Debug)]

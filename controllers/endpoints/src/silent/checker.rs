@@ -10,11 +10,9 @@ use parking_lot::Mutex;
 use service_client::keys::{NODE_ANSWERS, NODE_SILENT};
 use service_client::objects::NodeLeaseSpec;
 use service_client::text::Text;
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::last_logged::LastLogged;
-use service_controllers_runtime::report::events::ObjectEvent;
-use service_controllers_runtime::report::events::Reporter;
-use service_controllers_runtime::sockets;
+use service_controller::controller::ControllerId;
+use service_controller::last_logged::LastLogged;
+use service_controller::report::events::{ObjectEvent, Reporter};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -22,8 +20,9 @@ use super::connection::{self, Unaccepted};
 use super::silence::Silence;
 use super::{FLAG, confirm};
 use crate::context::Context;
+use crate::sockets;
 
-const TARGET: &str = Controller::Slices.names().target;
+const TARGET: &str = ControllerId::Slices.names().target;
 /// The loss of a zone must not flood the API server, or delay the writes behind a rate limit.
 const MAX_LEASE_READS: usize = 8;
 /// The time between two warnings about unprotected Nodes.

@@ -4,12 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use service_controllers_runtime::sockets::ConnectError;
 use socket2::SockRef;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 use super::silence::CheckResult;
+use crate::sockets::ConnectError;
 
 /// A check sends one packet. It is repeated before its failure has any effect.
 const TIMEOUT: Duration = Duration::from_secs(1);

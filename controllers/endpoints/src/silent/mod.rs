@@ -1,7 +1,7 @@
 //! Finds the silent Nodes for `--withdraw-unreachable-nodes`, and reports them. `silence` has the rule, and [`EndpointRules`] decides what
 //! happens to their pods.
 //!
-//! [`EndpointRules`]: crate::verdict::EndpointRules
+//! [`EndpointRules`]: crate::index::verdict::EndpointRules
 
 mod checker;
 mod confirm;
@@ -14,19 +14,18 @@ use service_client::objects::{Lenient, NodeLease, NodeLeaseSpec};
 use service_client::text::Text;
 use service_client::watch::cache::Cache;
 use service_client::watch::stream::{Selectors, WatchEvent};
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::Index;
-use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::reconcile::{Attempt, WorkItem};
-use service_controllers_runtime::report::events::ObjectEvent;
-use service_controllers_runtime::report::trigger::Event;
-use service_controllers_runtime::startup::Runtime;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::pacing::Urgency;
+use service_controller::reconcile::{Attempt, WorkItem};
+use service_controller::report::trigger::Event;
+use service_controller::startup::Runtime;
 use tokio::task::JoinSet;
 
 use self::checker::Checker;
 use crate::context::Context;
+use crate::index::Index;
+use crate::index::verdict::EndpointRules;
 use crate::state::State;
-use crate::verdict::EndpointRules;
 
 const FLAG: &str = "--withdraw-unreachable-nodes";
 
@@ -58,13 +57,13 @@ impl State {
     pub(crate) fn set_silent(&mut self, node: &Text, is_silent: bool) {
         let urgency = if is_silent { Urgency::Removal } else { Urgency::Now };
         for (namespace, service) in self.index.set_silent(node, is_silent) {
-            for controller in [Controller::Slices, Controller::Endpoints] {
+            for controller in [ControllerId::Slices, ControllerId::Endpoints] {
                 let key = Key::new(controller, &namespace, &service);
                 self.enqueue(WorkItem::new(key, urgency, Event::NodeChanged).about(Some(node)));
             }
         }
         for (namespace, service) in self.index.services_with_share_of(node) {
-            let key = Key::new(Controller::Slices, &namespace, &service);
+            let key = Key::new(ControllerId::Slices, &namespace, &service);
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::ZoneShares).about(Some(node)));
         }
     }
@@ -89,7 +88,7 @@ pub(crate) fn warn_of_traffic(attempt: &Attempt, index: &Index, rules: &Endpoint
     let message = format!(
         "Traffic still goes to pods on silent Nodes, such as Pod {name} on Node {node}, because {why}. They may be dead; repair or delete their Nodes"
     );
-    attempt.warn(ObjectEvent::on(service, "EndpointsOnSilentNode", message), ());
+    attempt.warn(service.warning("EndpointsOnSilentNode", message), ());
 }
 
 /// Shadow mode and `diff` check no Node, so they report the pods that they assume to be withdrawn.
@@ -99,6 +98,6 @@ pub(crate) fn warn_of_assumption(attempt: &Attempt, rules: &EndpointRules<'_>) {
         let message = format!(
             "Pod {name} is Ready but does not serve, so it was possibly withdrawn because its Node {node} is silent"
         );
-        attempt.warn(ObjectEvent::on(rules.service, "PossiblyWithdrawn", message), node);
+        attempt.warn(rules.service.warning("PossiblyWithdrawn", message), node);
     }
 }

@@ -8,20 +8,31 @@ use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use service_client::api::{RequestError, RequestResult, Verb};
-use service_client::objects::ObjectKind;
-use service_client::objects::{MetaWire, SliceWire};
-use service_controllers_runtime::cache::{self, Slice, SliceManager};
-use service_controllers_runtime::reconcile::{Attempt, WriteTarget};
-use service_controllers_runtime::report::events::ObjectEvent;
-use service_controllers_runtime::report::metrics::Planned;
+use service_client::objects::{MetaWire, ObjectKind, SliceWire};
+use service_controller::reconcile::{Attempt, WriteTarget};
+use service_controller::report::format::FOUND_CHANGES;
+use service_controller::report::metrics::Planned;
 
+use crate::cache::{self, Slice, SliceManager};
 use crate::context::{Context, requires_read};
 use crate::key_state::manager;
 use crate::requests::slices::{SliceWrite, request};
+use crate::state::State;
 
 /// How many writes of one Service are in flight at a time. Each write occupies a seat (a concurrency slot of API Priority and Fairness)
 /// while admission runs.
 const CONCURRENT_WRITES: usize = 4;
+
+impl State {
+    /// Returns the slices of the reconciled key, with our own writes applied. Logs the changes in them that no line has reported yet.
+    pub(crate) fn slices_to_plan(&mut self, attempt: &Attempt) -> Vec<Arc<Slice>> {
+        let slices = self.slices(attempt.key());
+        if let Some(changes) = self.log().unlogged_changes(attempt, &slices) {
+            changes.log(attempt.key(), Some(attempt.id()), FOUND_CHANGES);
+        }
+        slices
+    }
+}
 
 impl Context {
     /// Reads the reconciled Service's slices from the API server, and returns the slices that belong to `manager`.
@@ -126,7 +137,7 @@ impl Context {
         {
             let message =
                 format!("Error updating Endpoint Slices for Service {}/{}: {error}", key.namespace, key.name);
-            attempt.emit_on_failure(ObjectEvent::on(service, "FailedToUpdateEndpointSlices", message));
+            attempt.emit_on_failure(service.warning("FailedToUpdateEndpointSlices", message));
         }
         result
     }

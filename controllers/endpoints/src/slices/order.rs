@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use foldhash::HashSet;
 use service_client::text::{Address, Text};
-use service_controllers_runtime::cache::{Endpoint, Slice};
 
+use crate::cache::{Endpoint, Slice};
 use crate::requests::slices::SliceWrite;
 
 /// The writes of one stage are sent concurrently, after the writes of the earlier stages have returned.

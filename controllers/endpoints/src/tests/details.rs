@@ -2,7 +2,7 @@
 //! from Kubernetes' controllers do not cover these details.
 
 use service_client::keys;
-use service_client::objects::{HintsWire, IpWire, NamedWire, Pairs, SliceWire};
+use service_client::objects::{HintsWire, IpWire, NamedWire, Pair, Pairs, SliceWire};
 
 use super::objects::{only_slice, set_ready_condition, touch, trigger_times};
 use super::server::{Sim, node, pod, service};
@@ -76,7 +76,7 @@ fn hints_of_unready_endpoints_are_not_changed() {
         }
         let mut web = service("web", "web");
         if auto {
-            web.metadata.annotations = Pairs(vec![(keys::TOPOLOGY_MODE.into(), "Auto".into())]);
+            web.metadata.annotations = Pairs(vec![Pair(keys::TOPOLOGY_MODE.into(), "Auto".into())]);
         } else {
             web.spec.traffic_distribution = Some("PreferClose".into());
         }
@@ -142,7 +142,7 @@ fn enabling_hints_for_both_ip_families_emits_one_event() {
     }
     let mut web = service("web", "web");
     web.spec.ip_families = vec!["IPv4".into(), "IPv6".into()];
-    web.metadata.annotations = Pairs(vec![(keys::TOPOLOGY_MODE.into(), "Auto".into())]);
+    web.metadata.annotations = Pairs(vec![Pair(keys::TOPOLOGY_MODE.into(), "Auto".into())]);
     sim.service(web);
     let first = take_events(&mut sim);
     assert_eq!(first.len(), 1, "{first:?}");
@@ -180,11 +180,11 @@ fn services_are_counted_by_the_field_that_gives_their_hints() {
         sim.service(with_distribution(name, traffic));
     }
     let mut annotated = with_distribution("annotated", "PreferClose");
-    annotated.metadata.annotations = Pairs(vec![(keys::TOPOLOGY_MODE.into(), "auto".into())]);
+    annotated.metadata.annotations = Pairs(vec![Pair(keys::TOPOLOGY_MODE.into(), "auto".into())]);
     let mut external_name = with_distribution("external-name", "PreferSameZone");
     external_name.spec.r#type = "ExternalName".into();
     let mut no_selector = with_distribution("no-selector", "PreferSameZone");
-    no_selector.spec.selector = None;
+    no_selector.spec.selector = Pairs::default();
     for other in [
         annotated,
         external_name,

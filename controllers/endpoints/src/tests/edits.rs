@@ -2,8 +2,8 @@
 
 use rstest::rstest;
 use service_client::keys;
-use service_client::objects::{EndpointWire, RefWire, SliceWire};
-use service_controllers_runtime::controller::{Controller, Key};
+use service_client::objects::{EndpointWire, Pair, Pairs, RefWire, SliceWire};
+use service_controller::controller::{ControllerId, Key};
 
 use super::objects::{
     annotation, endpoints, only_slice, relist_services, service_without_selector, sim_with_two_pods, touch,
@@ -31,7 +31,7 @@ fn a_slice_without_owner_is_replaced() {
     let mut sim = sim_with_two_pods();
     let name = edit(&mut sim, "web", true, |s| {
         s.metadata.owner_references.clear();
-        s.metadata.labels.0.push((keys::HEADLESS.into(), String::new()));
+        s.metadata.labels.0.push(Pair(keys::HEADLESS.into(), String::new()));
     });
     assert_eq!(sim.settle(), 2);
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
@@ -49,7 +49,7 @@ fn a_slice_without_owner_is_replaced() {
 fn a_slice_with_another_manager_is_replaced_even_after_a_restart() {
     let change_manager = |sim: &mut Sim| {
         edit(sim, "web", true, |slice| {
-            for (key, value) in &mut slice.metadata.labels.0 {
+            for Pair(key, value) in &mut slice.metadata.labels.0 {
                 if key == keys::MANAGED_BY {
                     "someone.example.test".clone_into(value);
                 }
@@ -90,8 +90,8 @@ fn a_slice_that_only_gains_endpoints_keeps_its_labels() {
     sim.settle();
     let headless = |sim: &Sim| label_of(only_slice(sim, "web"), keys::HEADLESS);
     edit(&mut sim, "web", true, |slice| {
-        slice.metadata.labels.0.retain(|(key, _)| key != keys::HEADLESS);
-        slice.metadata.labels.0.push((keys::HEADLESS.into(), "mine".into()));
+        slice.metadata.labels.0.retain(|Pair(key, _)| key != keys::HEADLESS);
+        slice.metadata.labels.0.push(Pair(keys::HEADLESS.into(), "mine".into()));
     });
     assert_eq!(sim.settle(), 0, "proxies do not read the value of the label");
     sim.pod(pod("p3", "web", "10.1.0.3"));
@@ -108,7 +108,7 @@ fn a_slice_that_only_gains_endpoints_keeps_its_labels() {
 
 /// Returns the value of a slice's label.
 fn label_of(slice: &SliceWire, key: &str) -> Option<String> {
-    slice.metadata.labels.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.clone())
+    slice.metadata.labels.0.iter().find(|Pair(k, _)| k == key).map(|Pair(_, v)| v.clone())
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn an_empty_slice_is_deleted_with_the_last_pod_that_has_its_ports() {
 #[case::a_node_is_judged(|sim: &mut Sim| sim.context.update(|state| state.set_silent(&"n1".into(), false)), true)]
 #[case::endpoints_are_relisted(Sim::interrupt_watches, true)]
 #[case::services_are_relisted(relist_services, true)]
-#[case::the_selector_is_removed(|sim: &mut Sim| sim.change_service("web", |web| web.spec.selector = None), true)]
+#[case::the_selector_is_removed(|sim: &mut Sim| sim.change_service("web", |web| web.spec.selector = Pairs::default()), true)]
 #[case::the_service_changes(|sim: &mut Sim| touch(sim, "web"), false)]
 #[case::a_pod_changes(|sim: &mut Sim| sim.set_ready("p2", false), false)]
 #[case::they_are_deleted(|sim: &mut Sim| sim.delete_endpoints_as_other_client("web"), false)]
@@ -209,7 +209,7 @@ fn our_own_write_is_not_an_edit_if_its_response_was_lost() {
     sim.slow_watch = true;
     sim.remove_pod("p2");
     sim.write_outcomes = vec![WriteOutcome::ResponseLost];
-    sim.reconcile(&Key::new(Controller::Endpoints, &"default".into(), &"web".into()));
+    sim.reconcile(&Key::new(ControllerId::Endpoints, &"default".into(), &"web".into()));
     sim.pod(pod);
     sim.settle();
     sim.catch_up();
@@ -263,8 +263,8 @@ fn a_slice_is_replaced_if_its_service_label_changes(#[case] new_service: Option<
     sim.settle();
     for (name, address) in [("web", "10.1.0.1"), ("custom", "10.1.0.9")] {
         let mut edited = only_slice(&sim, name).clone();
-        edited.metadata.labels.0.retain(|(key, _)| key != keys::SERVICE_NAME);
-        let new_service = new_service.map(|service| (keys::SERVICE_NAME.to_owned(), service.to_owned()));
+        edited.metadata.labels.0.retain(|Pair(key, _)| key != keys::SERVICE_NAME);
+        let new_service = new_service.map(|service| Pair(keys::SERVICE_NAME.to_owned(), service.to_owned()));
         edited.metadata.labels.0.extend(new_service);
         sim.put_slice_as_other_client(edited);
         sim.settle();
@@ -322,7 +322,7 @@ fn foreign_annotations_and_finalizers_survive_the_removal_of_the_last_pod() {
     sim.settle();
     let mut slice = only_slice(&sim, "web").clone();
     let name = slice.metadata.name.clone();
-    slice.metadata.annotations.0.push(("by".into(), "hand".into()));
+    slice.metadata.annotations.0.push(Pair("by".into(), "hand".into()));
     slice.metadata.finalizers = vec!["example.test/hold".into()];
     sim.put_slice_as_other_client(slice);
     sim.remove_pod("p1");

@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 use service_client::api::Verb;
 use service_client::keys;
-use service_client::objects::MetaWire;
-use service_controllers_runtime::controller::{Controller, Key};
+use service_client::objects::{MetaWire, Pair, Pairs};
+use service_controller::controller::{ControllerId, Key};
 
 use super::objects::{annotation, endpoints, only_slice, service_without_selector, sim_with_two_pods};
 use super::server::{Sim, WriteOutcome, named_port, pod, service, with_ports};
@@ -211,7 +211,7 @@ fn an_update_keeps_the_metadata_that_admission_added(#[values(false, true)] slow
     sim.slow_watch = slow_watch;
     sim.admit = |verb, metadata: &mut MetaWire| {
         if verb == Verb::Create {
-            metadata.annotations.0.push(("policy".into(), "kept".into()));
+            metadata.annotations.0.push(Pair("policy".into(), "kept".into()));
             metadata.finalizers.push("example.test/hold".into());
         }
         annotation(metadata, "policy").is_some() && metadata.finalizers.len() == 1
@@ -270,14 +270,13 @@ fn a_rejected_create_does_not_keep_an_unready_pod_in_service() {
 }
 
 fn manager(sim: &Sim) -> &str {
-    let labels = &only_slice(sim, "web").metadata.labels.0;
-    &labels.iter().find(|(key, _)| key == keys::MANAGED_BY).unwrap().1
+    only_slice(sim, "web").metadata.labels.get(keys::MANAGED_BY).unwrap()
 }
 
 #[test]
 fn removing_the_selector_keeps_the_slices_until_the_mirror_is_stored() {
     let mut sim = sim_with_two_pods();
-    sim.change_service("web", |service| service.spec.selector = None);
+    sim.change_service("web", |service| service.spec.selector = Pairs::default());
     sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.1"]));
     reconcile_while_creates_are_rejected(&mut sim);
     assert_eq!(manager(&sim), keys::SLICE_MANAGER);
@@ -292,7 +291,7 @@ fn adding_a_selector_keeps_the_mirror_until_the_first_attempt_to_store_the_slice
     sim.put_endpoints_as_other_client(endpoints("web", &["10.0.0.1"]));
     sim.settle();
     sim.service(service("web", "web"));
-    sim.reconcile(&Key::new(Controller::Mirrors, &"default".into(), &"web".into()));
+    sim.reconcile(&Key::new(ControllerId::Mirrors, &"default".into(), &"web".into()));
     assert_eq!(manager(&sim), keys::MIRROR_MANAGER);
     reconcile_while_creates_are_rejected(&mut sim);
     assert!(sim.slices.is_empty(), "the mirror may hold the quota that the new slice needs");
@@ -305,7 +304,7 @@ fn a_late_deletion_event_does_not_remove_the_endpoints_object_of_a_recreated_ser
     #[values(false, true)] after_a_failed_delete: bool,
 ) {
     let mut sim = sim_with_two_pods();
-    sim.change_service("web", |service| service.spec.selector = None);
+    sim.change_service("web", |service| service.spec.selector = Pairs::default());
     sim.settle();
     let (service, endpoints) = (sim.services["web"].clone(), sim.endpoints["web"].clone());
     sim.delete_endpoints_as_other_client("web");
@@ -313,7 +312,7 @@ fn a_late_deletion_event_does_not_remove_the_endpoints_object_of_a_recreated_ser
     sim.service_deleted("web");
     if after_a_failed_delete {
         sim.write_outcomes = vec![WriteOutcome::Timeout];
-        sim.reconcile(&Key::new(Controller::Endpoints, &"default".into(), &"web".into()));
+        sim.reconcile(&Key::new(ControllerId::Endpoints, &"default".into(), &"web".into()));
         assert!(sim.write_outcomes.is_empty());
     }
     // The server has the new Service, but the watch has delivered only the deletion of the old one.
@@ -340,6 +339,6 @@ fn the_state_of_a_deleted_service_is_dropped(#[values(false, true)] slow_watch: 
     assert!(sim.endpoints.is_empty());
     assert_eq!(
         sim.context.state.lock().keys.keys().collect::<Vec<_>>(),
-        Vec::<&crate::controller::Key>::new()
+        Vec::<&service_controller::controller::Key>::new()
     );
 }

@@ -2,7 +2,7 @@
 
 use rstest::rstest;
 use service_client::keys;
-use service_client::objects::MetaWire;
+use service_client::objects::{MetaWire, Pair};
 
 use super::objects::{only_slice, touch};
 use super::server::{Sim, pod, service};
@@ -22,12 +22,12 @@ fn sim_with_service(cluster_ip: &str, has_pod: bool) -> Sim {
 /// Whether the slice and the Endpoints object have the label.
 fn labelled(sim: &Sim) -> [bool; 2] {
     [&only_slice(sim, "web").metadata, &sim.endpoints["web"].metadata]
-        .map(|metadata| metadata.labels.0.iter().any(|(key, _)| key == keys::HEADLESS))
+        .map(|metadata| metadata.labels.0.iter().any(|Pair(key, _)| key == keys::HEADLESS))
 }
 
 fn set_label(metadata: &mut MetaWire, is_labelled: bool) {
-    metadata.labels.0.retain(|(key, _)| key != keys::HEADLESS);
-    metadata.labels.0.extend(is_labelled.then(|| (keys::HEADLESS.into(), String::new())));
+    metadata.labels.0.retain(|Pair(key, _)| key != keys::HEADLESS);
+    metadata.labels.0.extend(is_labelled.then(|| Pair(keys::HEADLESS.into(), String::new())));
 }
 
 #[rstest]

@@ -2,6 +2,7 @@
 //! the slices must be correct and within the size limit. The controllers must not send unnecessary writes.
 
 use proptest::prelude::*;
+use service_client::objects::Pair;
 
 use super::server::{Sim, pod, service};
 
@@ -65,11 +66,11 @@ fn apply(sim: &mut Sim, op: &Op) {
             sim.change_pod(&name(*i), |p| p.status.pod_ips[0].ip = format!("10.0.1.{i}"));
         }
         Op::RelabelService(i) => {
-            sim.change_service("web", |s| s.metadata.labels.0 = vec![("team".into(), format!("t{i}"))]);
+            sim.change_service("web", |s| s.metadata.labels.0 = vec![Pair("team".into(), format!("t{i}"))]);
         }
         Op::ChangeServicePort(i) => sim.change_service("web", |s| s.spec.ports[0].port = 80 + i32::from(*i)),
         Op::ChangeSelector(web) => sim.change_service("web", |s| {
-            s.spec.selector.as_mut().unwrap().0[0].1 = if *web { "web" } else { "other" }.into();
+            s.spec.selector.0[0].1 = if *web { "web" } else { "other" }.into();
         }),
         Op::DeleteSlice(i) => {
             if let Some(name) = slice(sim, *i) {

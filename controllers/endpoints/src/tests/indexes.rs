@@ -6,12 +6,12 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use service_client::objects::{EndpointWire, MetaWire, RefWire, SliceWire};
 use service_client::text::{Labels, Text};
-use service_controllers_runtime::cache::{Interners, Pod, Slice};
-use service_controllers_runtime::index::Index;
-use service_controllers_runtime::index::pods::PodIndex;
-use service_controllers_runtime::index::slice_set::SliceSet;
 
 use super::server::{node, pod, service};
+use crate::cache::{Interners, Pod, Slice};
+use crate::index::Index;
+use crate::index::pods::PodIndex;
+use crate::index::slice_set::SliceSet;
 
 type Pairs = Vec<(Text, Text)>;
 

@@ -7,8 +7,8 @@ use rstest::rstest;
 use serde_json::{Value, json};
 use service_client::api::Verb;
 use service_client::keys;
-use service_client::objects::{EndpointConditionsWire, ServiceWire};
-use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_client::objects::{EndpointConditionsWire, Pair, ServiceWire};
+use service_controller::reconcile::pacing::Urgency;
 
 use self::Status::{Evicted, Failing, GateUnmet, OnlyIPv6, Ready, Terminating, Unconfirmed, WithoutPort};
 use super::server::{Sim, named_port, node, service};
@@ -107,7 +107,7 @@ fn events(sim: &Sim, reason: &str) -> usize {
 }
 
 fn annotate(service: &mut ServiceWire, value: &str) {
-    service.metadata.annotations.0 = vec![(keys::KEEP_ENDPOINTS.into(), value.into())];
+    service.metadata.annotations.0 = vec![Pair(keys::KEEP_ENDPOINTS.into(), value.into())];
 }
 
 proptest! {

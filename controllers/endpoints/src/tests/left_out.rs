@@ -2,7 +2,7 @@
 
 use rstest::rstest;
 use service_client::keys;
-use service_client::objects::PodWire;
+use service_client::objects::{Pair, PodWire};
 
 use super::objects::{only_slice, relist_services, touch};
 use super::server::{Sim, node, pod, service};
@@ -136,7 +136,7 @@ fn the_pod_of_a_deleted_node_stays_until_the_service_or_a_pod_changes(
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.pod(on_node("n2", pod("p2", "web", "10.1.0.2")));
     let mut web = service("web", "web");
-    web.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()));
+    web.metadata.annotations.0.push(Pair(keys::TOPOLOGY_MODE.into(), "Auto".into()));
     sim.service(web);
     sim.settle();
     sim.nodes.remove("n2");
@@ -196,7 +196,7 @@ fn sim_with_zones(count: usize) -> Sim {
         }
     }
     let mut web = service("web", "web");
-    web.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()));
+    web.metadata.annotations.0.push(Pair(keys::TOPOLOGY_MODE.into(), "Auto".into()));
     sim.service(web);
     sim.settle();
     sim

@@ -1,15 +1,15 @@
 //! Tests the log lines after failed writes.
 
-use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::reconcile::Attempt;
-use service_controllers_runtime::report::metrics::Metrics;
-use service_controllers_runtime::report::reconcile::Listeners;
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::Attempt;
+use service_controller::report::metrics::Metrics;
+use service_controller::report::reconcile::Listeners;
 
 use super::objects::sim_with_two_pods;
 use super::server::WriteOutcome;
 
 fn key() -> Key {
-    Key::new(Controller::Slices, &"default".into(), &"web".into())
+    Key::new(ControllerId::Slices, &"default".into(), &"web".into())
 }
 
 #[test]

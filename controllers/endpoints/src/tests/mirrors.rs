@@ -1,8 +1,9 @@
 //! Tests the mirroring controller. It copies a user's Endpoints object into EndpointSlices, which are called the mirror.
 
 use service_client::keys;
-use service_client::objects::{AddressWire, RefWire};
-use service_controllers_runtime::{controller::Controller, controller::Key, reconcile::pacing::Urgency};
+use service_client::objects::{AddressWire, Pair, RefWire};
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::pacing::Urgency;
 
 use super::objects::{endpoints, only_slice, service_without_selector};
 use super::server::Sim;
@@ -33,7 +34,7 @@ fn custom_endpoints_are_mirrored_immediately_and_repairs_are_debounced() {
     sim.put_endpoints_as_other_client(endpoints("custom", &["10.1.0.9"]));
     let urgencies = |sim: &mut Sim| -> Vec<Urgency> {
         let work = sim.take_work().into_iter();
-        work.filter(|(key, _)| key.controller == Controller::Mirrors).map(|(_, urgency)| urgency).collect()
+        work.filter(|(key, _)| key.controller == ControllerId::Mirrors).map(|(_, urgency)| urgency).collect()
     };
     assert_eq!(urgencies(&mut sim).last(), Some(&Urgency::Now));
     sim.put_endpoints_as_other_client(endpoints("custom", &["10.1.0.8"]));
@@ -52,7 +53,7 @@ fn a_label_that_the_endpoints_do_not_have_is_removed_from_the_mirror() {
     sim.settle();
     let original = only_slice(&sim, "custom").metadata.labels.clone();
     let mut edited = only_slice(&sim, "custom").clone();
-    edited.metadata.labels.0.push((keys::HEADLESS.into(), String::new()));
+    edited.metadata.labels.0.push(Pair(keys::HEADLESS.into(), String::new()));
     sim.put_slice_as_other_client(edited);
     assert_eq!(sim.settle(), 1);
     assert_eq!(only_slice(&sim, "custom").metadata.labels, original);
@@ -109,7 +110,7 @@ fn an_endpoint_is_identified_by_its_address_hostname_and_target() {
         change(&mut custom.subsets[0].addresses[0]);
         sim.put_endpoints_as_other_client(custom);
         let state = sim.context.state.lock();
-        let key = Key::new(Controller::Mirrors, &"default".into(), &"custom".into());
+        let key = Key::new(ControllerId::Mirrors, &"default".into(), &"custom".into());
         let object = state.endpoints(&key).unwrap();
         let plan = plan(&key.name, &object, object.subsets.as_ref().unwrap(), &state.slices(&key), 1000);
         assert_eq!((plan.writes.len(), (plan.added, plan.removed)), (1, expected_counts), "{case}");

@@ -2,8 +2,8 @@
 
 use service_client::keys;
 use service_client::objects::{
-    AddressWire, EndpointsWire, IpWire, MetaWire, ObjectKind, PodWire, PortWire, ServiceWire, SliceWire,
-    SubsetWire,
+    AddressWire, EndpointsWire, IpWire, MetaWire, ObjectKind, Pair, Pairs, PodWire, ServiceWire, SliceWire,
+    SubsetPortWire, SubsetWire,
 };
 
 use super::server::{Sim, pod, service};
@@ -11,7 +11,7 @@ use super::server::{Sim, pod, service};
 /// A Service without a selector.
 pub(crate) fn service_without_selector(name: &str) -> ServiceWire {
     let mut service = service(name, "");
-    service.spec.selector = None;
+    service.spec.selector = Pairs::default();
     service
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn endpoints(name: &str, ips: &[&str]) -> EndpointsWire {
         },
         subsets: vec![SubsetWire {
             addresses: ips.iter().map(address).collect(),
-            ports: vec![PortWire { port: Some(80), ..PortWire::default() }],
+            ports: vec![SubsetPortWire { port: Some(80), ..SubsetPortWire::default() }],
             ..SubsetWire::default()
         }],
     }
@@ -40,11 +40,11 @@ pub(crate) fn with_ip(mut pod: PodWire, ip: &str) -> PodWire {
 
 pub(crate) fn set_ready_condition(pod: &mut PodWire, ready: bool, time: &str) {
     pod.status.conditions[0].status = if ready { "True" } else { "False" }.into();
-    pod.status.conditions[0].last_transition_time = Some(time.into());
+    pod.status.conditions[0].last_transition_time = time.into();
 }
 
 pub(crate) fn annotation<'a>(meta: &'a MetaWire, key: &str) -> Option<&'a str> {
-    meta.annotations.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
+    meta.annotations.0.iter().find(|Pair(k, _)| k == key).map(|Pair(_, v)| v.as_str())
 }
 
 pub(crate) fn only_slice<'a>(sim: &'a Sim, service: &'a str) -> &'a SliceWire {
@@ -56,7 +56,7 @@ pub(crate) fn only_slice<'a>(sim: &'a Sim, service: &'a str) -> &'a SliceWire {
 
 /// Updates a Service in a way that does not affect its endpoints.
 pub(crate) fn touch(sim: &mut Sim, name: &str) {
-    sim.change_service(name, |s| s.metadata.annotations.0.push(("note".into(), "touched".into())));
+    sim.change_service(name, |s| s.metadata.annotations.0.push(Pair("note".into(), "touched".into())));
 }
 
 pub(crate) fn relist_services(sim: &mut Sim) {

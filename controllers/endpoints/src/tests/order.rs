@@ -6,7 +6,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use service_client::keys;
-use service_client::objects::{EndpointsWire, MetaWire, SliceWire};
+use service_client::objects::{EndpointsWire, MetaWire, Pair, SliceWire};
 
 use super::objects::{endpoints, only_slice, service_without_selector, sim_with_two_pods, touch};
 use super::server::{Sim, WriteOutcome, node, pod, service};
@@ -113,7 +113,7 @@ fn pick<'a, T: Clone + 'a>(all: impl Iterator<Item = &'a T> + Clone, choice: usi
 }
 
 fn has_label(meta: &MetaWire, key: &str, value: &str) -> bool {
-    meta.labels.0.iter().any(|(k, v)| k == key && v == value)
+    meta.labels.0.iter().any(|Pair(k, v)| k == key && v == value)
 }
 
 impl History {
@@ -154,7 +154,7 @@ impl History {
                     ServiceVariant::Selector | ServiceVariant::NoSelector => {}
                     ServiceVariant::PreferClose => new.spec.traffic_distribution = Some("PreferClose".into()),
                     ServiceVariant::TopologyMode => {
-                        new.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()));
+                        new.metadata.annotations.0.push(Pair(keys::TOPOLOGY_MODE.into(), "Auto".into()));
                     }
                     ServiceVariant::ExternalName | ServiceVariant::ExternalNameWithSelector => {
                         new.spec.r#type = "ExternalName".into();
@@ -199,7 +199,7 @@ impl History {
             }
             Op::Relabel(choice, key, value) => {
                 let mut slice = pick(sim.slices.values(), choice)?;
-                slice.metadata.labels.0.iter_mut().find(|(k, _)| k == key)?.1 = value.into();
+                slice.metadata.labels.0.iter_mut().find(|Pair(k, _)| k == key)?.1 = value.into();
                 slice.metadata.generation += 1;
                 sim.put_slice_as_other_client(slice);
             }
@@ -273,9 +273,9 @@ impl History {
             sorted(slices.flat_map(|s| &s.endpoints).map(|e| e.addresses[0].clone()).collect())
         };
         let endpoints_addresses = sorted(sim.endpoints_addresses(name));
-        let mirrored = if service.spec.selector.is_none() { &endpoints_addresses[..] } else { &[] };
+        let mirrored = if service.spec.selector.is_empty() { &endpoints_addresses[..] } else { &[] };
         assert_eq!(managed_by(keys::MIRROR_MANAGER), mirrored, "mirror of {name}");
-        if service.spec.selector.is_some() && service.spec.r#type != "ExternalName" {
+        if !service.spec.selector.is_empty() && service.spec.r#type != "ExternalName" {
             let pods = sim.expected_endpoints(name).into_iter();
             let on_nodes =
                 pods.clone().filter(|(pod, ..)| sim.nodes.contains_key(&sim.pods[pod].spec.node_name));

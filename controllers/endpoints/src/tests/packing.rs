@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use service_client::keys;
 use service_client::objects::{
-    EndpointConditionsWire, EndpointWire, MetaWire, OwnerWire, Pairs, PortWire, RefWire, SliceWire,
+    EndpointConditionsWire, EndpointWire, MetaWire, OwnerWire, Pair, Pairs, PortWire, RefWire, SliceWire,
 };
 
 use super::server::{Sim, named_port, pod, service, with_ports};
@@ -151,11 +151,11 @@ fn slice_object(index: usize, existing: &ExistingSlice) -> SliceWire {
         ..EndpointWire::default()
     };
     let mut labels = vec![
-        (keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned()),
-        (keys::SERVICE_NAME.to_owned(), "web".to_owned()),
+        Pair(keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned()),
+        Pair(keys::SERVICE_NAME.to_owned(), "web".to_owned()),
     ];
     if !existing.has_current_labels {
-        labels.push(("odd".into(), "label".into()));
+        labels.push(Pair("odd".into(), "label".into()));
     }
     labels.sort();
     let owner = OwnerWire {

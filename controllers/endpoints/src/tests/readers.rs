@@ -2,7 +2,7 @@
 
 use rstest::rstest;
 use service_client::api::Verb;
-use service_client::objects::{EndpointWire, SliceWire};
+use service_client::objects::{EndpointWire, Pair, SliceWire};
 
 use super::server::{Sim, pod, service};
 
@@ -18,7 +18,7 @@ fn add_pod(sim: &mut Sim, replica_set: &str, number: u8) {
     let subnet = [OLD, NEW, CANARY].iter().position(|known| *known == replica_set).unwrap();
     let mut pod = pod(&name(replica_set, number), "web", &format!("10.0.{subnet}.{number}"));
     let hash = replica_set.rsplit('-').next().unwrap();
-    pod.metadata.labels.0.push(("pod-template-hash".into(), hash.into()));
+    pod.metadata.labels.0.push(Pair("pod-template-hash".into(), hash.into()));
     sim.pod(pod);
 }
 

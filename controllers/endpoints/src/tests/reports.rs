@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use crate::endpointslice::explain::explain;
 use serde_json::{Value, json};
 use service_client::keys;
-use service_client::objects::{EndpointWire, IgnoredValue, Pairs, PodWire, SliceWire};
+use service_client::objects::{EndpointWire, Pair, Pairs, PodWire, ResourceWire, SliceWire};
 
 use super::server::{Sim, named_port, node, pod, service, with_ports};
 
 fn manager(slice: &SliceWire) -> &str {
-    let labels = &slice.metadata.labels.0;
-    labels.iter().find(|(k, _)| k == keys::MANAGED_BY).map_or("", |(_, v)| v.as_str())
+    slice.metadata.labels.get(keys::MANAGED_BY).unwrap_or_default()
 }
 
 fn on_node(mut pod: PodWire, node: &str) -> PodWire {
@@ -28,7 +27,7 @@ fn p02_removing_the_selector_leaves_only_the_mirrored_slice() {
     sim.settle();
     assert_eq!(sim.slice_addresses("web"), ["10.1.0.21"]);
 
-    sim.change_service("web", |s| s.spec.selector = None);
+    sim.change_service("web", |s| s.spec.selector = Pairs::default());
     sim.settle();
     sim.remove_pod("s1");
     sim.put_endpoints_as_other_client(super::objects::endpoints("web", &["192.0.2.1"]));
@@ -58,7 +57,7 @@ fn p02_switching_to_external_name_and_back_leaves_no_stale_slice() {
     sim.settle();
     sim.change_service("web", |s| {
         s.spec.r#type = "ExternalName".into();
-        s.spec.selector = None;
+        s.spec.selector = Pairs::default();
     });
     sim.settle();
     sim.remove_pod("s1");
@@ -107,7 +106,7 @@ fn p07_a_finished_pod_is_removed_because_its_address_can_be_reused() {
     sim.change_pod("w2", |p| p.status.phase = "Succeeded".into());
     sim.pod(pod("w3", "web", "10.1.1.3"));
     sim.settle();
-    sim.change_pod("w3", |p| p.metadata.deletion_timestamp = Some(IgnoredValue));
+    sim.change_pod("w3", |p| p.metadata.deletion_timestamp = Some("2031-01-01T00:00:00Z".into()));
     sim.settle();
 
     assert_eq!(sim.slice_addresses("other"), ["10.1.1.1"]);
@@ -144,7 +143,7 @@ fn sim_with_zones(counts: [u8; 3]) -> Sim {
 
 fn topology_auto_service(name: &str) -> service_client::objects::ServiceWire {
     let mut service = service(name, "auto");
-    service.metadata.annotations = Pairs(vec![(keys::TOPOLOGY_MODE.into(), "Auto".into())]);
+    service.metadata.annotations = Pairs(vec![Pair(keys::TOPOLOGY_MODE.into(), "Auto".into())]);
     service
 }
 
@@ -193,7 +192,7 @@ fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
         (
             {
                 let mut z2 = node("z2", Some("B"));
-                z2.status.allocatable.cpu = Some("0".into());
+                z2.status.allocatable = vec![ResourceWire::cpu("0")];
                 z2
             },
             "InsufficientNodeInfo",
@@ -213,7 +212,7 @@ fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
         );
         for i in 0..5 {
             sim.change_service("auto", |s| {
-                s.metadata.labels = Pairs(vec![("touched".into(), i.to_string())]);
+                s.metadata.labels = Pairs(vec![Pair("touched".into(), i.to_string())]);
             });
             sim.settle();
         }

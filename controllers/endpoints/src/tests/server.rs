@@ -6,10 +6,10 @@ use std::sync::Arc;
 use service_client::api::{RequestError, RequestResult, Verb, Write};
 use service_client::objects::{
     ConditionWire, ContainerPortWire, ContainerWire, EndpointsWire, IdentityWire, IntOrText, IpWire,
-    MetaWire, NodeWire, ObjectKind, Pairs, PodMetaWire, PodSpecWire, PodStatusWire, PodWire, ServicePortWire,
-    ServiceSpecWire, ServiceWire, SliceWire,
+    MetaWire, NodeWire, ObjectKind, Pair, Pairs, PodMetaWire, PodSpecWire, PodStatusWire, PodWire,
+    ResourceWire, ServicePortWire, ServiceSpecWire, ServiceWire, SliceWire,
 };
-use service_controllers_runtime::report::events::ObjectEvent;
+use service_controller::report::events::ObjectEvent;
 
 use super::driver::Outbox;
 use crate::context::Context;
@@ -81,7 +81,7 @@ pub(crate) fn pod(name: &str, app: &str, ip: &str) -> PodWire {
             namespace: "default".into(),
             uid: format!("uid-of-{name}-{ip}"),
             resource_version: "1".into(),
-            labels: Pairs(vec![("app".into(), app.into())]),
+            labels: Pairs(vec![Pair("app".into(), app.into())]),
             ..PodMetaWire::default()
         },
         spec: PodSpecWire {
@@ -96,8 +96,10 @@ pub(crate) fn pod(name: &str, app: &str, ip: &str) -> PodWire {
             conditions: vec![ConditionWire {
                 r#type: "Ready".into(),
                 status: "True".into(),
-                last_transition_time: Some("2031-01-01T00:00:00Z".into()),
+                last_transition_time: "2031-01-01T00:00:00Z".into(),
+                ..ConditionWire::default()
             }],
+            ..PodStatusWire::default()
         },
     }
 }
@@ -125,14 +127,14 @@ pub(crate) fn service(name: &str, app: &str) -> ServiceWire {
             name: name.into(),
             namespace: "default".into(),
             uid: format!("uid-of-service-{name}"),
-            creation_timestamp: Some("2030-01-01T00:00:00Z".into()),
+            creation_timestamp: "2030-01-01T00:00:00Z".into(),
             ..MetaWire::default()
         },
         spec: ServiceSpecWire {
             r#type: "ClusterIP".into(),
             cluster_ip: "10.96.0.7".into(),
             ip_families: vec!["IPv4".into()],
-            selector: Some(Pairs(vec![("app".into(), app.into())])),
+            selector: Pairs(vec![Pair("app".into(), app.into())]),
             ports: vec![ServicePortWire { port: 80, ..ServicePortWire::default() }],
             ..ServiceSpecWire::default()
         },
@@ -144,7 +146,7 @@ pub(crate) fn named_port(name: &str, port: i32, target: &str) -> ServicePortWire
     ServicePortWire {
         name: name.into(),
         port,
-        target_port: Some(IntOrText::Text(target.into())),
+        target_port: Some(IntOrText::Text(target.into()).into()),
         ..ServicePortWire::default()
     }
 }
@@ -154,11 +156,11 @@ pub(crate) fn node(name: &str, zone: Option<&str>) -> NodeWire {
     let mut node = NodeWire::default();
     node.metadata.name = name.into();
     if let Some(zone) = zone {
-        node.metadata.labels = Pairs(vec![("topology.kubernetes.io/zone".into(), zone.into())]);
+        node.metadata.labels = Pairs(vec![Pair("topology.kubernetes.io/zone".into(), zone.into())]);
     }
-    node.status.allocatable.cpu = Some("4".into());
+    node.status.allocatable = vec![ResourceWire::cpu("4")];
     node.status.conditions =
-        vec![ConditionWire { r#type: "Ready".into(), status: "True".into(), last_transition_time: None }];
+        vec![ConditionWire { r#type: "Ready".into(), status: "True".into(), ..ConditionWire::default() }];
     node
 }
 
@@ -402,7 +404,7 @@ impl Sim {
         let mut slice: SliceWire = serde_json::from_slice(&write.body).unwrap();
         self.admission(write.verb, &mut slice.metadata)?;
         if write.verb == Verb::Create {
-            slice.metadata.name = format!("{}{version}", slice.metadata.generate_name.clone().unwrap());
+            slice.metadata.name = format!("{}{version}", slice.metadata.generate_name);
             slice.metadata.uid = format!("uid-of-slice-{version}");
         } else {
             let old = old.ok_or_else(|| RequestError::NotFound(name.into()))?;
@@ -470,14 +472,17 @@ impl Sim {
     }
 
     pub(crate) fn slices_of(&self, service: &str) -> impl Iterator<Item = &SliceWire> {
-        let label = ("kubernetes.io/service-name".to_owned(), service.to_owned());
+        let label = Pair("kubernetes.io/service-name".to_owned(), service.to_owned());
         self.slices.values().filter(move |s| s.metadata.labels.0.contains(&label))
     }
 
     /// The expected result of `published_endpoints`, computed from the pods of a Service.
     pub(crate) fn expected_endpoints(&self, service: &str) -> Vec<(String, String, bool)> {
         let Some(service) = self.services.get(service) else { return Vec::new() };
-        let Some(selector) = &service.spec.selector else { return Vec::new() };
+        let selector = &service.spec.selector;
+        if selector.is_empty() {
+            return Vec::new();
+        }
         let mut wanted: Vec<_> = self
             .pods
             .values()

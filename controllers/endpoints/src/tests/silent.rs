@@ -6,7 +6,8 @@ use proptest::prelude::*;
 use rstest::rstest;
 use serde_json::{Value, from_value, json};
 use service_client::api::Verb;
-use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_client::objects::Pair;
+use service_controller::reconcile::pacing::Urgency;
 
 use super::kept::Status::{self, Evicted, Failing, OnlyIPv6, Ready, Terminating, Unconfirmed, WithoutPort};
 use super::kept::{apply, pod, ready, ready_in_slices, sim_with};
@@ -110,7 +111,7 @@ fn a_lost_zone_takes_no_pod_from_the_live_zones(
     let mut web = sim.services["web"].clone();
     web.spec.traffic_distribution = None;
     web.spec.publish_not_ready_addresses = is_exempt;
-    web.metadata.annotations.0 = vec![("service.kubernetes.io/topology-mode".into(), "Auto".into())];
+    web.metadata.annotations.0 = vec![Pair("service.kubernetes.io/topology-mode".into(), "Auto".into())];
     sim.service(web);
     for name in sim.nodes.keys() {
         sim.node_deleted(name);

@@ -1,7 +1,7 @@
 //! The text form of addresses, and the order in which excess addresses are truncated.
 
 use service_client::keys;
-use service_client::objects::AddressWire;
+use service_client::objects::{AddressWire, Pair};
 
 use super::objects::{annotation, endpoints, service_without_selector, set_ready_condition, touch, with_ip};
 use super::server::{Sim, pod, service, with_ports};
@@ -58,7 +58,9 @@ fn the_over_capacity_annotation_is_set_repaired_and_removed() {
     assert_eq!(over_capacity(&sim).as_deref(), Some("truncated"));
     // An earlier version of Kubernetes or a user may have written another value.
     let mut edited = sim.endpoints["web"].clone();
-    for (_, value) in edited.metadata.annotations.0.iter_mut().filter(|(k, _)| k == keys::OVER_CAPACITY) {
+    for Pair(_, value) in
+        edited.metadata.annotations.0.iter_mut().filter(|Pair(k, _)| k == keys::OVER_CAPACITY)
+    {
         "warning".clone_into(value);
     }
     sim.put_endpoints_as_other_client(edited);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rstest::rstest;
 use service_client::keys;
-use service_client::objects::{EndpointsWire, IntOrText, ServiceWire, SliceWire};
-use service_controllers_runtime::controller::{Controller, Key};
+use service_client::objects::{EndpointsWire, IntOrText, Pair, Pairs, ServiceWire, SliceWire};
+use service_controller::controller::{ControllerId, Key};
 
 use super::objects::{endpoints, only_slice, sim_with_two_pods};
 use super::server::{Sim, named_port, pod, service};
@@ -16,11 +16,11 @@ fn add_pod(sim: &mut Sim, number: usize) {
 }
 
 fn reconcile(sim: &mut Sim) -> Option<Duration> {
-    sim.reconcile(&Key::new(Controller::Slices, &"default".into(), &"web".into()))
+    sim.reconcile(&Key::new(ControllerId::Slices, &"default".into(), &"web".into()))
 }
 
 fn slice_by_pod(sim: &Sim) -> BTreeMap<String, String> {
-    let managed_by_label = (keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned());
+    let managed_by_label = Pair(keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned());
     let pairs = sim
         .slices_of("web")
         .filter(|slice| slice.metadata.labels.0.contains(&managed_by_label))
@@ -50,7 +50,7 @@ fn sim_with_sparse_slices() -> Sim {
 
 fn change_target_port(sim: &mut Sim) {
     let mut web = service("web", "web");
-    web.spec.ports[0].target_port = Some(IntOrText::Int(9090));
+    web.spec.ports[0].target_port = Some(IntOrText::Int(9090).into());
     sim.service(web);
 }
 
@@ -99,7 +99,7 @@ fn a_starting_pod_of_a_large_service_fills_a_gap_without_delay() {
 fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_object() {
     let mut sim = sim_with_sparse_slices();
     let mut expected = slice_by_pod(&sim);
-    sim.change_service("web", |service| service.spec.selector = None);
+    sim.change_service("web", |service| service.spec.selector = Pairs::default());
     sim.settle();
     assert_eq!(slice_by_pod(&sim), expected);
 
@@ -126,12 +126,12 @@ fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_obj
     object.subsets[0].not_ready_addresses = std::mem::take(&mut object.subsets[0].addresses);
 }, false)]
 #[case::another_family(|object: &mut EndpointsWire| object.subsets[0].addresses[0].ip = "fd00::1".into(), false)]
-#[case::another_port_name(|object: &mut EndpointsWire| object.subsets[0].ports[0].name = Some("other".into()), false)]
+#[case::another_port_name(|object: &mut EndpointsWire| object.subsets[0].ports[0].name = "other".into(), false)]
 #[case::another_protocol(|object: &mut EndpointsWire| object.subsets[0].ports[0].protocol = Some("UDP".into()), false)]
-#[case::not_mirrored(|object: &mut EndpointsWire| object.metadata.labels.0.push((keys::SKIP_MIRROR.into(), "true".into())), false)]
-#[case::labelled_as_headless(|object: &mut EndpointsWire| object.metadata.labels.0.push((keys::HEADLESS.into(), String::new())), false)]
-#[case::for_another_proxy(|object: &mut EndpointsWire| object.metadata.labels.0.push((keys::PROXY_NAME.into(), "edge".into())), false)]
-#[case::truncated(|object: &mut EndpointsWire| object.metadata.annotations.0.push((keys::OVER_CAPACITY.into(), "truncated".into())), false)]
+#[case::not_mirrored(|object: &mut EndpointsWire| object.metadata.labels.0.push(Pair(keys::SKIP_MIRROR.into(), "true".into())), false)]
+#[case::labelled_as_headless(|object: &mut EndpointsWire| object.metadata.labels.0.push(Pair(keys::HEADLESS.into(), String::new())), false)]
+#[case::for_another_proxy(|object: &mut EndpointsWire| object.metadata.labels.0.push(Pair(keys::PROXY_NAME.into(), "edge".into())), false)]
+#[case::truncated(|object: &mut EndpointsWire| object.metadata.annotations.0.push(Pair(keys::OVER_CAPACITY.into(), "truncated".into())), false)]
 fn without_a_selector_only_a_replaced_pod_is_removed(
     #[case] change: fn(&mut EndpointsWire),
     #[case] is_replaced: bool,
@@ -144,7 +144,7 @@ fn without_a_selector_only_a_replaced_pod_is_removed(
     slice.endpoints[0].target_ref.take_if(|_| !keeps_target_ref);
     let mut object = endpoints("web", &["192.0.2.1"]);
     change(&mut object);
-    sim.change_service("web", |service| service.spec.selector = None);
+    sim.change_service("web", |service| service.spec.selector = Pairs::default());
     sim.put_slice_as_other_client(slice);
     // After a write by an earlier release, the controller is the field manager of the user's address.
     sim.edited_slices.clear();
@@ -163,7 +163,7 @@ fn without_a_selector_only_a_replaced_pod_is_removed(
 #[case::headless(|web: &mut ServiceWire| web.spec.cluster_ip = "None".into(), 2)]
 #[case::external_name(|web: &mut ServiceWire| web.spec.r#type = "ExternalName".into(), 2)]
 #[case::internal_local(|web: &mut ServiceWire| web.spec.internal_traffic_policy = Some("Local".into()), 2)]
-#[case::external_local(|web: &mut ServiceWire| web.spec.external_traffic_policy = Some("Local".into()), 2)]
+#[case::external_local(|web: &mut ServiceWire| web.spec.external_traffic_policy = "Local".into(), 2)]
 #[case::pods_without_the_port(|web: &mut ServiceWire| web.spec.ports = vec![named_port("", 80, "web")], 2)]
 fn a_mirror_replaces_only_pods_whose_traffic_it_can_take(
     #[case] change: fn(&mut ServiceWire),
@@ -172,7 +172,7 @@ fn a_mirror_replaces_only_pods_whose_traffic_it_can_take(
     let mut sim = sim_with_two_pods();
     let mut web = service("web", "web");
     change(&mut web);
-    for selector in [web.spec.selector.clone(), None] {
+    for selector in [web.spec.selector.clone(), Pairs::default()] {
         web.spec.selector = selector;
         sim.context.update(|state| state.apply_service(&web));
         sim.settle();
@@ -185,7 +185,7 @@ fn a_mirror_replaces_only_pods_whose_traffic_it_can_take(
 #[test]
 fn without_a_selector_a_pod_that_a_user_listed_stays_and_the_old_address_of_a_recreated_pod_leaves() {
     let mut sim = sim_with_two_pods();
-    sim.change_service("web", |web| web.spec.selector = None);
+    sim.change_service("web", |web| web.spec.selector = Pairs::default());
     let mut slice = only_slice(&sim, "web").clone();
     slice.endpoints.sort_by_key(|endpoint| endpoint.addresses.clone());
     slice.endpoints[0].target_ref.as_mut().unwrap().uid = None;
@@ -201,17 +201,17 @@ fn without_a_selector_a_pod_that_a_user_listed_stays_and_the_old_address_of_a_re
 #[rstest]
 fn without_a_selector_a_slice_that_a_user_edited_is_left_alone(#[values(false, true)] is_watch_slow: bool) {
     let mut sim = sim_with_two_pods();
-    sim.change_service("web", |web| web.spec.selector = None);
+    sim.change_service("web", |web| web.spec.selector = Pairs::default());
     sim.settle();
     let mut slice = only_slice_of_pods(&sim);
     slice.endpoints[0].addresses = vec!["198.51.100.7".into()];
     sim.remove_pod("p1");
     sim.remove_pod("p2");
     sim.put_endpoints_as_other_client(endpoints("web", &["198.51.100.8"]));
-    sim.reconcile(&Key::new(Controller::Mirrors, &"default".into(), &"web".into()));
+    sim.reconcile(&Key::new(ControllerId::Mirrors, &"default".into(), &"web".into()));
     sim.slow_watch = is_watch_slow;
     sim.put_slice_as_other_client(slice);
-    sim.reconcile(&Key::new(Controller::Slices, &"default".into(), &"web".into()));
+    sim.reconcile(&Key::new(ControllerId::Slices, &"default".into(), &"web".into()));
     sim.catch_up();
     sim.settle();
     let left = only_slice_of_pods(&sim).endpoints;
@@ -256,10 +256,10 @@ fn a_new_ready_pod_is_stored_before_the_last_old_one_becomes_unready() {
 #[test]
 fn restoring_the_selector_keeps_the_mirrored_slice_until_the_pods_are_published_again() {
     let mut sim = sim_with_sparse_slices();
-    sim.change_service("web", |service| service.spec.selector = None);
+    sim.change_service("web", |service| service.spec.selector = Pairs::default());
     sim.settle();
     sim.service(service("web", "web"));
-    sim.reconcile(&Key::new(Controller::Mirrors, &"default".into(), &"web".into()));
+    sim.reconcile(&Key::new(ControllerId::Mirrors, &"default".into(), &"web".into()));
     assert_eq!(sim.slices.len(), 4);
     sim.settle();
     assert_eq!(sim.slices.len(), 3);

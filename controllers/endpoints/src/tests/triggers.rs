@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use service_client::keys;
-use service_client::objects::{EndpointsWire, IpWire, MetaWire, Pairs, PodWire};
-use service_controllers_runtime::cache::rfc3339;
+use service_client::objects::metadata::rfc3339;
+use service_client::objects::{EndpointsWire, IpWire, MetaWire, Pair, Pairs, PodWire, Time};
 
 use super::server::{Sim, pod, service};
 
@@ -128,7 +128,7 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
             fresh.status.pod_ip = String::new();
             fresh.status.pod_ips = Vec::new();
             fresh.status.conditions[0].status = "False".into();
-            fresh.status.conditions[0].last_transition_time = None;
+            fresh.status.conditions[0].last_transition_time = Time::default();
             sim.pod(fresh);
             model.pods.insert(i, ModelPod { selected: true, ..ModelPod::default() });
             model.reconcile();
@@ -144,13 +144,13 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
             change(sim, i, |p| {
                 let condition = &mut p.status.conditions[0];
                 condition.status = if condition.status == "True" { "False" } else { "True" }.into();
-                condition.last_transition_time = Some(rfc3339(CREATED + time));
+                condition.last_transition_time = rfc3339(CREATED + time).as_str().into();
             });
             model.pod(i, true, |p| (p.ready, p.time) = (!p.ready, Some(CREATED + time)));
         }
         Op::SetTransitionTime(i, time) => {
             change(sim, i, |p| {
-                p.status.conditions[0].last_transition_time = Some(rfc3339(CREATED + time));
+                p.status.conditions[0].last_transition_time = rfc3339(CREATED + time).as_str().into();
             });
             model.pod(i, false, |p| p.time = Some(CREATED + time));
         }
@@ -165,24 +165,24 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
         Op::ToggleSelected(i) => {
             change(sim, i, |p| {
                 let app = if p.metadata.labels.0[0].1 == "web" { "other" } else { "web" };
-                p.metadata.labels = Pairs(vec![("app".into(), app.into())]);
+                p.metadata.labels = Pairs(vec![Pair("app".into(), app.into())]);
             });
             model.pod(i, true, |p| p.selected = !p.selected);
         }
         Op::LabelService(value) => {
             sim.change_service("web", |s| {
-                s.metadata.labels = Pairs(vec![("value".into(), value.to_string())]);
+                s.metadata.labels = Pairs(vec![Pair("value".into(), value.to_string())]);
             });
             model.label = value;
             model.reconcile();
         }
         Op::TouchService => {
-            sim.change_service("web", |s| s.metadata.annotations.0.push(("note".into(), "new".into())));
+            sim.change_service("web", |s| s.metadata.annotations.0.push(Pair("note".into(), "new".into())));
             model.reconcile();
         }
         Op::EditEndpoints => {
             let mut edited: EndpointsWire = sim.endpoints["web"].clone();
-            edited.metadata.labels.0.push(("edited".into(), "by-hand".into()));
+            edited.metadata.labels.0.push(Pair("edited".into(), "by-hand".into()));
             sim.put_endpoints_as_other_client(edited);
             model.endpoints.edited = true;
         }
@@ -190,7 +190,7 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
 }
 
 fn trigger(meta: &MetaWire) -> Option<String> {
-    meta.annotations.0.iter().find(|(key, _)| key == keys::TRIGGER_TIME).map(|(_, time)| time.clone())
+    meta.annotations.0.iter().find(|Pair(key, _)| key == keys::TRIGGER_TIME).map(|Pair(_, time)| time.clone())
 }
 
 proptest! {
@@ -200,8 +200,8 @@ proptest! {
     fn the_trigger_time_is_the_earliest_change_not_seen_before(ops in prop::collection::vec(op(), 1..40)) {
         let mut sim = Sim::new(100);
         let mut web = service("web", "web");
-        web.metadata.creation_timestamp = Some(rfc3339(CREATED));
-        web.metadata.labels = Pairs(vec![("value".into(), "0".into())]);
+        web.metadata.creation_timestamp = rfc3339(CREATED).as_str().into();
+        web.metadata.labels = Pairs(vec![Pair("value".into(), "0".into())]);
         sim.service(web);
         let mut model = Model::default();
         model.reconcile();

@@ -1,7 +1,8 @@
 //! Tests which changes trigger a reconcile immediately, which trigger a delayed reconcile, and which trigger no reconcile.
 
-use service_client::objects::{IgnoredValue, PortWire};
-use service_controllers_runtime::{controller::Controller, reconcile::pacing::Urgency};
+use service_client::objects::{Pair, Pairs, SubsetPortWire};
+use service_controller::controller::ControllerId;
+use service_controller::reconcile::pacing::Urgency;
 
 use super::objects::{
     annotation, endpoints, only_slice, service_without_selector, set_ready_condition, sim_with_two_pods,
@@ -16,15 +17,15 @@ fn a_mirror_is_not_reconciled_when_the_labels_of_its_service_change() {
     sim.put_endpoints_as_other_client(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
     let mut edited = only_slice(&sim, "custom").clone();
-    edited.metadata.annotations.0.push(("note".into(), "mine".into()));
+    edited.metadata.annotations.0.push(Pair("note".into(), "mine".into()));
     sim.put_slice_as_other_client(edited);
     assert_eq!(sim.settle(), 0);
-    sim.change_service("custom", |s| s.metadata.labels.0.push(("tier".into(), "back".into())));
+    sim.change_service("custom", |s| s.metadata.labels.0.push(Pair("tier".into(), "back".into())));
     assert_eq!(sim.settle(), 0);
     assert_eq!(annotation(&only_slice(&sim, "custom").metadata, "note"), Some("mine"));
 
     let mut changed = endpoints("custom", &["10.1.0.9"]);
-    changed.subsets[0].ports = vec![PortWire { port: Some(81), ..PortWire::default() }];
+    changed.subsets[0].ports = vec![SubsetPortWire { port: Some(81), ..SubsetPortWire::default() }];
     sim.put_endpoints_as_other_client(changed);
     assert_eq!(sim.settle(), 1);
 }
@@ -35,14 +36,14 @@ fn recreating_deleted_endpoints_is_debounced_in_case_the_service_was_deleted() {
     sim.delete_endpoints_as_other_client("web");
     let work = sim.take_work();
     let urgency =
-        work.iter().find(|(key, _)| key.controller == Controller::Endpoints).map(|(_, urgency)| *urgency);
+        work.iter().find(|(key, _)| key.controller == ControllerId::Endpoints).map(|(_, urgency)| *urgency);
     assert_eq!(urgency, Some(Urgency::Debounced), "the reconcile is debounced");
 }
 
 #[test]
 fn any_update_of_a_terminating_pod_triggers_a_reconcile() {
     let mut sim = sim_with_two_pods();
-    sim.change_pod("p1", |p| p.metadata.deletion_timestamp = Some(IgnoredValue));
+    sim.change_pod("p1", |p| p.metadata.deletion_timestamp = Some("2031-01-01T00:00:00Z".into()));
     sim.settle();
     // This update causes no write. The only sign of its reconcile is that the next trigger time is 00:00:03 instead of 00:00:02.
     sim.change_pod("p1", |p| set_ready_condition(p, true, "2031-01-01T00:00:02Z"));
@@ -56,7 +57,7 @@ fn any_update_of_a_terminating_pod_triggers_a_reconcile() {
 #[test]
 fn a_selector_that_returns_gets_the_trigger_time_of_its_new_pod() {
     let mut sim = sim_with_two_pods();
-    sim.change_service("web", |web| web.spec.selector = None);
+    sim.change_service("web", |web| web.spec.selector = Pairs::default());
     sim.settle();
     let mut other = pod("other", "other", "10.1.0.3");
     set_ready_condition(&mut other, true, "2031-01-01T00:00:05Z");

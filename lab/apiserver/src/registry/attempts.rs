@@ -107,8 +107,7 @@ impl ExplicitValues {
 
 /// Returns the smallest range that is ready and contains the address.
 fn range_of(ledger: &Allocations, address: IpAddr) -> Option<ServicePrefix> {
-    let ready = ledger.addresses.usage().filter(|range| range.ready && range.prefix.covers(address));
-    ready.map(|range| range.prefix).max_by_key(|prefix| prefix.net().prefix_len())
+    ledger.addresses.covering(address).filter_map(|(prefix, is_ready)| is_ready.then_some(prefix)).last()
 }
 
 impl Attempts {

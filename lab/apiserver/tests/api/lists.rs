@@ -175,7 +175,7 @@ async fn invalid_and_conflicting_options_are_rejected() {
 
 #[rstest]
 #[case("abc!", "continue key is not valid: illegal base64 data at input byte 3")]
-#[case("abc", "continue key is not valid: invalid character 'i' looking for beginning of value")]
+#[case("abc", "continue key is not valid: expected value at line 1 column 1")]
 #[case("e30", "continue key is not valid: server does not recognize this encoded version ")]
 #[case(
     "eyJ2IjoibWV0YS5rOHMuaW8vdjEifQ",

@@ -172,7 +172,7 @@ const MAX_VALUE_DEPTH: usize = 127;
 /// Parses any JSON value. As in Go, invalid UTF-8 is replaced.
 ///
 /// # Errors
-/// Returns the parse error, with Go's message if Go would also reject the input.
+/// Returns the message of the parse error.
 pub(crate) fn value(text: &[u8]) -> Result<Value, String> {
     scan::check(text).map_err(|e| e.to_string())?;
     serde_json::from_str(&String::from_utf8_lossy(text)).map_err(|error| {

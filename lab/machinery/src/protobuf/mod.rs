@@ -4,7 +4,6 @@
 //! client that sends protobuf also accepts JSON. The field numbers are in `messages.txt`, with one message on each line.
 //! `hack/protobuf-messages` generates that file.
 
-mod fault;
 mod read;
 mod schema;
 mod time;
@@ -15,12 +14,27 @@ mod tests;
 
 use serde_json::{Map, Value};
 
-pub use fault::{BodyError, DecodeError};
-
+pub use wire::DecodeError;
 use wire::{Reader, Token};
 
 /// The prefix of every Kubernetes protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
+
+/// The reason why a body cannot be decoded, and how far decoding got.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BodyError {
+    /// The envelope is invalid, so the kind is unknown.
+    Envelope(DecodeError),
+    /// The envelope is valid, but its content is not an object of the declared kind.
+    Object {
+        /// The declared `apiVersion`, or the expected one if the body has none.
+        api_version: String,
+        /// The declared `kind`, or the expected one if the body has none.
+        kind: String,
+        /// The decoding error.
+        fault: DecodeError,
+    },
+}
 
 /// The wrapper around the object in a body (`runtime.Unknown`).
 #[derive(Debug, Default)]
@@ -32,15 +46,10 @@ struct Envelope<'a> {
 
 impl<'a> Envelope<'a> {
     fn read(body: &'a [u8]) -> Result<Self, DecodeError> {
-        if body.is_empty() {
-            return Err(DecodeError::NoData);
-        }
-        let body = body.strip_prefix(MAGIC).ok_or(DecodeError::NoPrefix)?;
-        if body.is_empty() {
-            return Err(DecodeError::NoBody);
-        }
+        let body = body.strip_prefix(MAGIC).filter(|rest| !rest.is_empty());
+        let body = body.ok_or(DecodeError("expected the prefix k8s\\0, followed by an object"))?;
         let mut out = Self::default();
-        for field in Reader::new("Unknown", body) {
+        for field in Reader::new(body) {
             match field? {
                 (1, Token::Bytes(meta)) => out.read_meta(meta)?,
                 (2, Token::Bytes(bytes)) => out.raw = bytes,
@@ -51,7 +60,7 @@ impl<'a> Envelope<'a> {
     }
 
     fn read_meta(&mut self, meta: &[u8]) -> Result<(), DecodeError> {
-        for field in Reader::new("TypeMeta", meta) {
+        for field in Reader::new(meta) {
             match field? {
                 (1, Token::Bytes(text)) => read::utf8(text)?.clone_into(&mut self.api_version),
                 (2, Token::Bytes(text)) => read::utf8(text)?.clone_into(&mut self.kind),

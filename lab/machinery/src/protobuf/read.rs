@@ -4,17 +4,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
-use super::fault::DecodeError;
 use super::schema::{self, Field, Message, Type};
 use super::time;
-use super::wire::{Reader, Token};
+use super::wire::{DecodeError, Reader, TOO_DEEP, Token};
 
 /// The maximum nesting depth of messages. The API's messages are about 15 levels deep.
 const MAX_DEPTH: usize = 64;
+const WRONG_WIRE_TYPE: DecodeError = DecodeError("a field has the wrong wire type");
 
 /// Validates the bytes as UTF-8.
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
-    std::str::from_utf8(bytes).map_err(|_| DecodeError::Text)
+    std::str::from_utf8(bytes).map_err(|_| DecodeError("a string is not UTF-8"))
 }
 
 /// Decodes a message into the fields of an object. The fields are merged into the existing fields of `out`, because protobuf allows a
@@ -26,9 +26,9 @@ pub(super) fn message(
     out: &mut Map<String, Value>,
 ) -> Result<(), DecodeError> {
     if depth > MAX_DEPTH {
-        return Err(DecodeError::Depth);
+        return Err(TOO_DEEP);
     }
-    for token in Reader::new(message.name, bytes) {
+    for token in Reader::new(bytes) {
         let (number, token) = token?;
         if let Some(field) = message.field(number) {
             read_field(field, &token, depth, out)?;
@@ -49,7 +49,7 @@ fn read_field(
         {
             return message(inner, bytes, depth + 1, out);
         }
-        return Err(wrong_wire_type(field, token));
+        return Err(WRONG_WIRE_TYPE);
     }
     if field.map {
         let (key, value) = entry(field, token, depth)?;
@@ -68,22 +68,11 @@ fn read_field(
     Ok(())
 }
 
-fn wrong_wire_type(field: &Field, token: &Token<'_>) -> DecodeError {
-    // Go embeds the metadata as `ObjectMeta`, and capitalizes exported names.
-    let mut letters = field.name.chars();
-    let field_name = match letters.next() {
-        _ if field.name == "metadata" => "ObjectMeta".to_owned(),
-        Some(first) => first.to_uppercase().chain(letters).collect(),
-        None => String::new(),
-    };
-    DecodeError::Type { shape: token.wire_type(), field: field_name }
-}
-
 /// Decodes one item of a repeated field, or all items if they are packed numbers.
 fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) -> Result<(), DecodeError> {
     match (field.ty, token) {
         (Type::Integer | Type::Bool, Token::Bytes(bytes)) => {
-            let mut numbers = Reader::new("", bytes);
+            let mut numbers = Reader::new(bytes);
             while !numbers.is_done() {
                 list.push(value(field, &Token::Varint(numbers.varint()?), depth, None)?);
             }
@@ -95,9 +84,9 @@ fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) 
 
 /// Decodes one map entry, which is a message with a key and a value.
 fn entry(field: &Field, token: &Token<'_>, depth: usize) -> Result<(String, Value), DecodeError> {
-    let Token::Bytes(bytes) = token else { return Err(wrong_wire_type(field, token)) };
+    let Token::Bytes(bytes) = token else { return Err(WRONG_WIRE_TYPE) };
     let (mut key, mut entry_value) = (String::new(), None);
-    for token in Reader::new("Entry", bytes) {
+    for token in Reader::new(bytes) {
         match token? {
             (1, Token::Bytes(text)) => utf8(text)?.clone_into(&mut key),
             (2, token) => entry_value = Some(value(field, &token, depth, None)?),
@@ -141,14 +130,14 @@ fn value(
             }
             Value::Object(object)
         }
-        _ => return Err(wrong_wire_type(field, token)),
+        _ => return Err(WRONG_WIRE_TYPE),
     })
 }
 
 /// Decodes an `IntOrString`, whose fields are the type, the integer and the string.
 fn int_or_string(bytes: &[u8]) -> Result<Value, DecodeError> {
     let (mut is_text, mut number, mut text) = (false, 0, "");
-    for token in Reader::new("IntOrString", bytes) {
+    for token in Reader::new(bytes) {
         match token? {
             (1, Token::Varint(kind)) => is_text = kind == 1,
             (2, Token::Varint(content)) => number = content.cast_signed(),
@@ -162,7 +151,7 @@ fn int_or_string(bytes: &[u8]) -> Result<Value, DecodeError> {
 /// Decodes a quantity to a string. An empty quantity is zero.
 fn quantity(bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut text = "";
-    for token in Reader::new("Quantity", bytes) {
+    for token in Reader::new(bytes) {
         if let (1, Token::Bytes(content)) = token? {
             text = utf8(content)?;
         }
@@ -173,7 +162,7 @@ fn quantity(bytes: &[u8]) -> Result<Value, DecodeError> {
 /// Decodes a message that wraps a list of strings.
 fn string_list(bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut list = Vec::new();
-    for token in Reader::new("ExtraValue", bytes) {
+    for token in Reader::new(bytes) {
         if let (1, Token::Bytes(text)) = token? {
             list.push(json!(utf8(text)?));
         }
@@ -184,10 +173,10 @@ fn string_list(bytes: &[u8]) -> Result<Value, DecodeError> {
 /// Decodes the JSON that a `FieldsV1` message contains.
 fn raw_json(bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut raw: &[u8] = b"null";
-    for token in Reader::new("FieldsV1", bytes) {
+    for token in Reader::new(bytes) {
         if let (1, Token::Bytes(content)) = token? {
             raw = content;
         }
     }
-    serde_json::from_slice(raw).map_err(|_| DecodeError::Json)
+    serde_json::from_slice(raw).map_err(|_| DecodeError("fieldsV1 is not JSON"))
 }

@@ -78,8 +78,6 @@ impl Field {
 /// The definition of a protobuf message.
 #[derive(Debug)]
 pub(super) struct Message {
-    /// The name of the message's Go type.
-    pub(super) name: &'static str,
     /// The fields of the message.
     pub(super) fields: Vec<Field>,
 }
@@ -88,7 +86,7 @@ impl Message {
     fn parse(line: &'static str) -> Option<(&'static str, Self)> {
         let (name, fields) = line.split_once(": ")?;
         let fields = fields.split(' ').filter_map(Field::parse).collect();
-        Some((name, Self { name: name.rsplit('.').next().unwrap_or(name), fields }))
+        Some((name, Self { fields }))
     }
 
     /// Returns the field with this number, or `None` for an unknown field, which a newer client may send.

@@ -340,23 +340,24 @@ fn split_messages_and_packed_numbers_are_decoded() {
 }
 
 #[rstest]
-#[case::nothing(b"".to_vec(), "the object provided is unrecognized (must be of type Service): empty data (<empty>)")]
-#[case::json(b"{}".to_vec(), "the object provided is unrecognized (must be of type Service): provided data does not \
-    appear to be a protobuf message, expected prefix [107 56 115 0] ({})")]
-#[case::only_the_prefix(MAGIC.to_vec(),
-    "the object provided is unrecognized (must be of type Service): empty body (6b387300)")]
+#[case::nothing(b"".to_vec(), "the object provided is unrecognized (must be of type Service): invalid protobuf: \
+    expected the prefix k8s\\0, followed by an object (<empty>)")]
+#[case::json(b"{}".to_vec(), "the object provided is unrecognized (must be of type Service): invalid protobuf: \
+    expected the prefix k8s\\0, followed by an object ({})")]
+#[case::only_the_prefix(MAGIC.to_vec(), "the object provided is unrecognized (must be of type Service): invalid protobuf: \
+    expected the prefix k8s\\0, followed by an object (6b387300)")]
 #[case::truncated_envelope([MAGIC, &[0x0a, 5]].concat(),
-    "the object provided is unrecognized (must be of type Service): unexpected EOF (6b3873000a05)")]
+    "the object provided is unrecognized (must be of type Service): invalid protobuf: the data ends too early (6b3873000a05)")]
 #[case::truncated_object(body("v1", "Service", &[0x0a, 5, 1]),
-    "Service in version \"v1\" cannot be handled as a Service: unexpected EOF")]
+    "Service in version \"v1\" cannot be handled as a Service: invalid protobuf: the data ends too early")]
 #[case::wrong_wire_type(body("v1", "Service", &number(1, 1)),
-    "Service in version \"v1\" cannot be handled as a Service: proto: wrong wireType = 0 for field ObjectMeta")]
+    "Service in version \"v1\" cannot be handled as a Service: invalid protobuf: a field has the wrong wire type")]
 #[case::field_number_zero(body("v1", "Service", &[0, 0]),
-    "Service in version \"v1\" cannot be handled as a Service: proto: Service: illegal tag 0 (wire type 0)")]
+    "Service in version \"v1\" cannot be handled as a Service: invalid protobuf: a field has the number 0")]
 #[case::invalid_wire_type(body("v1", "Service", &[0xfe, 1]),
-    "Service in version \"v1\" cannot be handled as a Service: proto: illegal wireType 6")]
-#[case::group_end(body("v1", "Service", &[0xfc, 1]), "Service in version \"v1\" cannot be handled as a Service: \
-    proto: Service: wiretype end group for non-group")]
+    "Service in version \"v1\" cannot be handled as a Service: invalid protobuf: a wire type is invalid")]
+#[case::group_end(body("v1", "Service", &[0xfc, 1]),
+    "Service in version \"v1\" cannot be handled as a Service: invalid protobuf: a wire type is invalid")]
 #[case::another_kind(
     body("v1", "Pod", b""),
     "Pod in version \"v1\" cannot be handled as a Service: converting \

@@ -1,11 +1,15 @@
 //! The protobuf wire format: numbered fields, each with a wire type.
-//!
-//! Decoding errors have the type `Fault`. In that type, "shape" means the wire type, and `BreaksOff` means that the input is truncated.
-
-use super::fault::DecodeError;
 
 /// The maximum nesting depth of groups. Groups are a deprecated protobuf feature that no Kubernetes message uses.
 const MAX_GROUP_DEPTH: usize = 64;
+
+/// Why bytes are not a valid message of the expected type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid protobuf: {0}")]
+pub struct DecodeError(pub(super) &'static str);
+
+const TRUNCATED: DecodeError = DecodeError("the data ends too early");
+pub(super) const TOO_DEEP: DecodeError = DecodeError("the nesting is too deep");
 
 /// The content of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,44 +19,31 @@ pub(super) enum Token<'a> {
     /// A string, bytes, a message or packed numbers.
     Bytes(&'a [u8]),
     /// A wire type that no field of the API uses. The content was skipped.
-    Other(u64),
-}
-
-impl Token<'_> {
-    /// Returns the number of the wire type.
-    pub(super) fn wire_type(&self) -> u64 {
-        match self {
-            Self::Varint(_) => 0,
-            Self::Bytes(_) => 2,
-            Self::Other(wire_type) => *wire_type,
-        }
-    }
+    Other,
 }
 
 /// An iterator over the fields of a message. It stops after the first error.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    message: &'static str,
 }
 
 impl<'a> Reader<'a> {
-    /// Creates a reader for a message. The name is used in errors.
-    pub(super) fn new(message: &'static str, bytes: &'a [u8]) -> Self {
-        Self { rest: bytes, message }
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        Self { rest: bytes }
     }
 
     /// Reads a varint, which has seven bits in each byte, least significant first.
     pub(super) fn varint(&mut self) -> Result<u64, DecodeError> {
         let mut out = 0;
         for at in 0..10 {
-            let (byte, rest) = self.rest.split_first().ok_or(DecodeError::BreaksOff)?;
+            let (byte, rest) = self.rest.split_first().ok_or(TRUNCATED)?;
             self.rest = rest;
             out |= u64::from(byte & 0x7f) << (7 * at);
             if byte & 0x80 == 0 {
                 return Ok(out);
             }
         }
-        Err(DecodeError::Overflow)
+        Err(DecodeError("a number has more than 64 bits"))
     }
 
     /// Returns whether all input has been read.
@@ -61,9 +52,8 @@ impl<'a> Reader<'a> {
     }
 
     fn bytes(&mut self, length: u64) -> Result<&'a [u8], DecodeError> {
-        let length = i64::try_from(length).map_err(|_| DecodeError::Length)?;
-        let length = usize::try_from(length).map_err(|_| DecodeError::BreaksOff)?;
-        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(DecodeError::BreaksOff)?;
+        let length = usize::try_from(length).map_err(|_| TRUNCATED)?;
+        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(TRUNCATED)?;
         self.rest = rest;
         Ok(bytes)
     }
@@ -71,14 +61,14 @@ impl<'a> Reader<'a> {
     fn content(&mut self, wire_type: u64) -> Result<Token<'a>, DecodeError> {
         Ok(match wire_type {
             0 => Token::Varint(self.varint()?),
-            1 => self.bytes(8).map(|_| Token::Other(wire_type))?,
+            1 => self.bytes(8).map(|_| Token::Other)?,
             2 => {
                 let length = self.varint()?;
                 Token::Bytes(self.bytes(length)?)
             }
-            3 => self.group().map(|()| Token::Other(wire_type))?,
-            5 => self.bytes(4).map(|_| Token::Other(wire_type))?,
-            _ => return Err(DecodeError::Shape(wire_type)),
+            3 => self.group().map(|()| Token::Other)?,
+            5 => self.bytes(4).map(|_| Token::Other)?,
+            _ => return Err(DecodeError("a wire type is invalid")),
         })
     }
 
@@ -92,7 +82,7 @@ impl<'a> Reader<'a> {
                 wire_type => self.content(wire_type).map(|_| ())?,
             }
             if depth > MAX_GROUP_DEPTH {
-                return Err(DecodeError::Depth);
+                return Err(TOO_DEEP);
             }
         }
         Ok(())
@@ -101,11 +91,8 @@ impl<'a> Reader<'a> {
     fn field(&mut self) -> Result<(u64, Token<'a>), DecodeError> {
         let key = self.varint()?;
         let (number, wire_type) = (key >> 3, key & 7);
-        if wire_type == 4 {
-            return Err(DecodeError::GroupEnd(self.message));
-        }
         if number == 0 {
-            return Err(DecodeError::Number { message: self.message, shape: wire_type });
+            return Err(DecodeError("a field has the number 0"));
         }
         Ok((number, self.content(wire_type)?))
     }

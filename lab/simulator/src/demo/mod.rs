@@ -86,7 +86,7 @@ pub async fn tour(
     }
     if access.nodes > 0 {
         demo.wait(NODES, None, |nodes| nodes.len() >= access.nodes).await;
-        demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &deployment())?;
+        demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &deployment("hello", 3))?;
     }
     for service in services().into_iter().chain([broken_service()]) {
         demo.create(SERVICES, "Service", NAMESPACE, &service)?;
@@ -103,6 +103,7 @@ pub async fn tour(
     if access.nodes > 0 {
         demo.wait(PODS, Some(NAMESPACE), |pods| pods.iter().filter(|pod| is_ready(pod)).count() >= 3).await;
         demo.show_endpoints(out).await?;
+        demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &deployment("hallo", 1))?;
     }
     Ok(announced)
 }
@@ -238,8 +239,10 @@ impl Demo {
         }
         // Delete the pod on the first node. That node shares its zone with the third node, so both zones keep a ready endpoint.
         let pods = self.local.list(PODS, Some(NAMESPACE));
-        let first_node_pod =
-            pods.iter().filter(|pod| is_ready(pod)).min_by_key(|&pod| pod["spec"]["nodeName"].as_str());
+        let first_node_pod = pods
+            .iter()
+            .filter(|pod| is_ready(pod) && meta(pod, "name").starts_with("hello-"))
+            .min_by_key(|&pod| pod["spec"]["nodeName"].as_str());
         let Some(pod) = first_node_pod else { return Ok(()) };
         self.replace_pod(out, pod).await?;
         writeln!(out, " Then all pods run out of memory.")?;

@@ -3,18 +3,18 @@
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-fn labels() -> Value {
-    json!({"app.kubernetes.io/name": "hello", "app.kubernetes.io/instance": "hello"})
+fn labels(name: &str) -> Value {
+    json!({"app.kubernetes.io/name": name, "app.kubernetes.io/instance": name})
 }
 
-/// A Deployment of three pods that have a port named `http`.
-pub(super) fn deployment() -> Value {
+/// A Deployment whose pods have a port named `http`.
+pub(super) fn deployment(name: &str, replicas: usize) -> Value {
     json!({
-        "metadata": {"name": "hello", "labels": labels()},
+        "metadata": {"name": name, "labels": labels(name)},
         "spec": {
-            "replicas": 3, "selector": {"matchLabels": labels()},
+            "replicas": replicas, "selector": {"matchLabels": labels(name)},
             "template": {
-                "metadata": {"labels": labels(), "annotations": {"lab.service-controller-manager.io/ends-after": "3s"}},
+                "metadata": {"labels": labels(name), "annotations": {"lab.service-controller-manager.io/ends-after": "3s"}},
                 "spec": {"containers": [{
                     "name": "hello", "image": "registry.test/hello:1", "ports": [{"name": "http", "containerPort": 8080}],
                 }]},
@@ -27,26 +27,25 @@ pub(super) fn deployment() -> Value {
 pub(super) fn services() -> [Value; 6] {
     let ports = json!([{"name": "http", "port": 80, "targetPort": "http", "protocol": "TCP"}]);
     let numeric_ports = json!([{"name": "http", "port": 80, "targetPort": 8080, "protocol": "TCP"}]);
-    let service =
-        |name: &str, spec: Value| json!({"metadata": {"name": name, "labels": labels()}, "spec": spec});
+    let service = |name: &str, spec: Value| json!({"metadata": {"name": name, "labels": labels("hello")}, "spec": spec});
     let mut hello = service(
         "hello",
-        json!({"selector": labels(), "ports": ports, "trafficDistribution": "PreferSameZone"}),
+        json!({"selector": labels("hello"), "ports": ports, "trafficDistribution": "PreferSameZone"}),
     );
     hello["metadata"]["labels"]["pool"] = json!("demo");
     [
         hello,
         service(
             "hello-np",
-            json!({"type": "NodePort", "selector": labels(), "ports": [
+            json!({"type": "NodePort", "selector": labels("hello"), "ports": [
                 {"name": "http", "port": 80, "targetPort": "http", "protocol": "TCP", "nodePort": 30080}
             ]}),
         ),
         service(
             "hello-lb",
-            json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": labels(), "ports": ports}),
+            json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": labels("hello"), "ports": ports}),
         ),
-        service("hello-headless", json!({"clusterIP": "None", "selector": labels(), "ports": ports})),
+        service("hello-headless", json!({"clusterIP": "None", "selector": labels("hello"), "ports": ports})),
         json!({"metadata": {"name": "registry"}, "spec": {"type": "ExternalName", "externalName": "ghcr.io"}}),
         json!({"metadata": {"name": "legacy-api"}, "spec": {"ports": numeric_ports}}),
     ]
@@ -85,7 +84,7 @@ pub(super) fn service_pool(addresses: IpNet) -> Value {
     }})
 }
 
-/// A Service with a typo in its selector, for `explain` to find.
+/// A Service whose selector misspells the Deployment `hallo`, for `explain` to find.
 pub(super) fn broken_service() -> Value {
     json!({"metadata": {"name": "broken"}, "spec": {
         "selector": {"app.kubernetes.io/name": "helo"}, "ports": [{"name": "http", "port": 80, "targetPort": "http"}],

@@ -31,7 +31,7 @@ pub use registration::stored;
 pub(crate) use runner::run;
 pub use runner::{ProbeRequest, Prober};
 pub(crate) use scheduler::matches_node_selection;
-pub use simulated_node::{SIMULATED, Settings, SettingsError, SimulatedNode, simulated_nodes};
+pub use simulated_node::{Settings, SettingsError, SimulatedNode, simulated_nodes};
 pub(crate) use taints::untolerated_taint;
 
 /// Namespace and name of a pod.

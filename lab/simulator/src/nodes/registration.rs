@@ -11,9 +11,10 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use service_api::address::Family;
+use service_api::lab_nodes::{NO_NETWORK, SIMULATED};
 
 use super::SimulatedNode;
-use super::simulated_node::{GIVEN_ZONE, MAX_NODES, NO_NETWORK, SIMULATED, ZONE, numbered};
+use super::simulated_node::{GIVEN_ZONE, MAX_NODES, ZONE, numbered};
 use crate::local::{Local, NODES};
 use crate::registry::error::ApiError;
 use crate::registry::object::meta;

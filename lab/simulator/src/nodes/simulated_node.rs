@@ -10,6 +10,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use service_api::address::Family;
+use service_api::lab_nodes::SIMULATED;
 use thiserror::Error;
 
 /// The maximum number of nodes in a lab. Each needs a /24 of `10.244.0.0/16`.
@@ -17,10 +18,6 @@ pub(super) const MAX_NODES: u8 = 250;
 /// The address of the first node in each IP family.
 const FIRST_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 20);
 const FIRST_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x20);
-/// The annotation that marks a Node as simulated.
-pub const SIMULATED: &str = "lab.service-controller-manager.io/simulated";
-/// The label of nodes that carry no traffic, because the lab runs without `--network`. The diagnostics check for this label.
-pub const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
 /// The annotation that records which zone `--zones` assigned to the node. If the zone label differs from the flag at a later start, the
 /// annotation shows whether the flag changed or a user edited the label.
 pub(crate) const GIVEN_ZONE: &str = "lab.service-controller-manager.io/zone";

@@ -2,19 +2,17 @@
 
 mod table;
 
-use std::{
-    net::{AddrParseError, IpAddr, Ipv4Addr, SocketAddr},
-    path::PathBuf,
-};
+use std::net::{AddrParseError, IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, Args, ValueEnum, builder::BoolishValueParser};
+use clap::builder::BoolishValueParser;
+use clap::{Arg, ArgAction, Args, ValueEnum};
 use ipnet::{IpNet, Ipv4Net};
-use service_controllers_runtime::controller::Controller;
-
+use service_controller::controller::ControllerId;
+use service_telemetry::levels::Level;
 pub(crate) use table::ProxyFlag;
 
 use super::{GoDuration, LoggingArgs};
-use service_telemetry::levels::Level;
 
 pub(crate) const HEALTH_PORT: u16 = 10256;
 pub(crate) const METRICS_PORT: u16 = 10249;
@@ -37,7 +35,7 @@ fn cidr(text: &str) -> Result<IpNet, ipnet::AddrParseError> {
 
 /// Makes `--vmodule` accept any value, because kube-proxy's values name Go source files. The proxy only notes that the flag was given.
 fn any_vmodule(arg: Arg) -> Arg {
-    let placeholder = Level::new(Controller::UPSTREAM[0], 0);
+    let placeholder = Level::new(ControllerId::UPSTREAM[0], 0);
     arg.value_name("LIST").help("Has no effect").value_parser(move |_: &str| Ok::<_, String>(placeholder))
 }
 

@@ -1,6 +1,7 @@
 //! `proxy`: runs the node proxy, or one of its one-off actions.
 
 mod fields;
+mod input;
 mod node_ports;
 mod resolve;
 #[cfg(test)]
@@ -12,13 +13,17 @@ use std::{
     time::{Duration, Instant},
 };
 
+use fields::InvalidValue;
 use prometheus_client::{
     metrics::{family::Family as MetricFamily, gauge::Gauge},
     registry::Registry,
 };
+use resolve::{Action, Resolved, resolve};
 use service_api::address::Family;
+use service_client::connect::{self, ClientHooks};
 use service_client::metrics::RequestMetrics;
-use service_nodeproxy::{
+use service_controller::shutdown;
+use service_proxy::{
     agent::{self, AgentError, PreflightError, Settings},
     config::Backend,
     config_file::{self, ConfigFileError},
@@ -29,16 +34,10 @@ use service_nodeproxy::{
     nft::{inspect, run::RunError},
     sysctl::SysctlError,
 };
+use service_telemetry::{process_metrics::ProcessMetrics, trace};
 
 use super::CommandError;
-use crate::{
-    args::{ProxyArgs, RuleFormat},
-    cluster::{self, ClientHooks},
-    shutdown,
-};
-use fields::InvalidValue;
-use resolve::{Action, Resolved, resolve};
-use service_telemetry::{process_metrics::ProcessMetrics, trace};
+use crate::args::{ProxyArgs, RuleFormat};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CONFIG_POLL: Duration = Duration::from_secs(2);
@@ -100,6 +99,9 @@ pub(crate) enum ProxyError {
     /// The rules cannot be printed.
     #[error(transparent)]
     Dump(#[from] DumpError),
+    /// The objects for `--dry-run` cannot be loaded.
+    #[error(transparent)]
+    Input(#[from] input::InputError),
 }
 
 /// Runs the command. The configuration file is loaded before logging starts, because the file can contain logging settings.
@@ -172,7 +174,7 @@ fn load(args: &ProxyArgs) -> Result<(Resolved, String), ProxyError> {
 }
 
 fn read_config(file: &Path) -> io::Result<String> {
-    service_client::settings_file::read_limited(service_client::source::open_text(file)?, CONFIG_MEBIBYTES)
+    service_client::settings_file::read_limited(service_commands::input::open_text(file)?, CONFIG_MEBIBYTES)
 }
 
 /// Waits until the configuration file has changed and the new configuration passes a check. The caller then exits, so that a restart
@@ -242,7 +244,7 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
     registry.register("kubernetes_build_info", "The version of this program", build);
     let watched = ClientHooks { requests: RequestMetrics::register(&mut registry), ..ClientHooks::default() };
     let client = tokio::select! {
-        client = cluster::connect(place, watched, content_type) => client?,
+        client = connect::connect(place, watched, content_type) => client?,
         () = shutdown.cancelled() => return Ok(()),
     };
     tracing::info!(
@@ -262,7 +264,9 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
 async fn check_settings(resolved: &Resolved) -> Result<Vec<String>, CommandError> {
     check_backend(resolved).await?;
     let Resolved { settings, place, .. } = resolved;
-    let client = cluster::connect(place.clone(), ClientHooks::default(), cluster::ContentType::Json).await?;
+    let client =
+        connect::connect(place.clone(), ClientHooks::default(), service_client::protobuf::ContentType::Json)
+            .await?;
     let report = agent::preflight(&client, settings).await.map_err(ProxyError::from)?;
     for warning in report.warnings {
         tracing::warn!("{warning}");
@@ -276,24 +280,25 @@ async fn preflight(resolved: Resolved) -> Result<String, CommandError> {
         return Err(ProxyError::from(PreflightError::Takeover(failed_checks)).into());
     }
     let Resolved { settings, place, content_type, .. } = resolved;
-    let client = cluster::connect(place, ClientHooks::default(), content_type).await?;
+    let client = connect::connect(place, ClientHooks::default(), content_type).await?;
     agent::rehearse(&client, &settings).await.map_err(ProxyError::from)?;
     Ok(format!("the proxy can run on node {} with these settings\n", settings.node_name))
 }
 
 async fn dry_run(args: &ProxyArgs, resolved: Resolved) -> Result<String, CommandError> {
     let objects = match &args.one_off.dump {
-        Some(file) => dump::read(&crate::objects::dump::split_paths(file)),
-        None => dump::fetch(cluster::connect_as_kubectl(resolved.place, ClientHooks::default()).await?).await,
+        Some(file) => input::read(&input::split_paths(file)),
+        None => {
+            input::fetch(connect::connect_as_kubectl(resolved.place, ClientHooks::default()).await?).await
+        }
     };
     let format = match args.one_off.output {
         RuleFormat::Nft => OutputFormat::Nft,
         RuleFormat::Iptables => OutputFormat::Iptables,
         RuleFormat::Json => OutputFormat::Json,
     };
-    Ok(objects
-        .and_then(|objects| dump::rules(&objects, &resolved.settings, format))
-        .map_err(ProxyError::from)?)
+    let objects = objects.map_err(ProxyError::from)?;
+    Ok(dump::rules(&objects, &resolved.settings, format).map_err(ProxyError::from)?)
 }
 
 fn endpoints(service: &ServiceKey, settings: &Settings) -> Result<String, ProxyError> {
@@ -305,5 +310,5 @@ fn endpoints(service: &ServiceKey, settings: &Settings) -> Result<String, ProxyE
 }
 
 fn print(text: &str) -> Result<(), CommandError> {
-    crate::output::to_stdout(text).map_err(CommandError::Output)
+    service_commands::output::to_stdout(text).map_err(CommandError::Output)
 }

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use service_nodeproxy::config::NodePortAddresses;
+use service_proxy::config::NodePortAddresses;
 
 use super::fields::items;
 

@@ -6,7 +6,9 @@ use clap::ValueEnum as _;
 use ipnet::IpNet;
 use serde_json::{Value, json};
 use service_api::address::Family;
-use service_nodeproxy::{
+use service_client::connect::ClusterLocation;
+use service_client::protobuf::ContentType;
+use service_proxy::{
     agent::Settings,
     config::{Backend, LocalTraffic, Mode, NodePortAddresses, RuleSettings},
     endpoint::ServiceKey,
@@ -20,13 +22,8 @@ use super::{
     fields::{Fields, InvalidValue, items},
     node_ports::NodePorts,
 };
-use crate::{
-    args::{
-        DetectLocalMode, LogFormat, LoggingArgs, ProxyArgs, ProxyFlag,
-        proxy::{DISABLED, HEALTH_PORT, METRICS_PORT, NO_CIDR, listen_address},
-    },
-    cluster::{ClusterLocation, ContentType},
-};
+use crate::args::proxy::{DISABLED, HEALTH_PORT, METRICS_PORT, NO_CIDR, listen_address};
+use crate::args::{DetectLocalMode, LogFormat, LoggingArgs, ProxyArgs, ProxyFlag};
 
 const IPTABLES: &str = "iptables";
 const NFTABLES: &str = "nftables";

@@ -1,6 +1,6 @@
 use clap::{CommandFactory as _, FromArgMatches as _};
 use rstest::rstest;
-use service_nodeproxy::{
+use service_proxy::{
     config::{LocalTraffic, NodePortAddresses},
     scheduler::Scheduler,
 };
@@ -266,7 +266,7 @@ fn only_an_unset_mode_defaults_to_nftables(#[case] flags: &str, #[case] file: &s
 
 #[test]
 fn ignored_takeover_checks_accumulate_and_an_unknown_name_lists_the_names() {
-    use service_nodeproxy::migrate::TakeoverCheck::{self, IpvsFirewall, LegacyIptables, ProxyMode};
+    use service_proxy::migrate::TakeoverCheck::{self, IpvsFirewall, LegacyIptables, ProxyMode};
     let ignored = |names: &str| {
         resolve_settings(&format!("--ignore-takeover-checks={names}"), "")
             .map(|resolved| resolved.settings.ignored_checks)

@@ -5,7 +5,7 @@
 
 use jiff::Timestamp;
 use rstest::rstest;
-use service_controllers_allocation::webhook::CLAIM_NOT_WRITTEN;
+use service_allocation::webhook::CLAIM_NOT_WRITTEN;
 
 use super::*;
 
@@ -124,7 +124,7 @@ async fn a_new_claim_is_written_when_the_lease_is_full_of_obsolete_claims() {
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn create_warns_the_client_while_the_lease_cannot_be_written() {
+async fn a_create_warns_and_an_update_gets_no_address_while_the_lease_cannot_be_written() {
     const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings";
     let cluster = start().await;
     let client = &cluster.server.client;
@@ -138,8 +138,14 @@ async fn create_warns_the_client_while_the_lease_cannot_be_written() {
     let mut binding = call_ok(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
     remove(client, &format!("{BINDINGS}/service-webhook")).await;
     eventually("the warning", async || create_warns().await.then_some(())).await;
+    // Only a claim protects the address that an update adds.
+    cluster.create("gold", "web", &json!({"type": "ExternalName", "externalName": "example.test"})).await;
+    let update = json!({"spec": {"type": "ClusterIP"}});
+    let (code, status) = client.call("PATCH", WEB, &update).await.unwrap();
+    assert!(code == 500 && status.to_string().contains("failed calling webhook"), "{status}");
 
     binding["metadata"] = json!({"name": "service-webhook"});
     call_ok(client, "POST", BINDINGS, &binding).await;
     eventually("the end of the warning", async || (!create_warns().await).then_some(())).await;
+    call_ok(client, "PATCH", WEB, &update).await;
 }

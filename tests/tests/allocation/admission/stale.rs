@@ -8,7 +8,7 @@ const POOL_CRD: &str =
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn the_failure_policy_decides_a_rejection_that_rests_on_a_stale_cache() {
+async fn the_failure_policy_decides_while_the_cache_of_pools_is_stale() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     let client = &cluster.server.client;
     cluster.create_team_pool("gold", json!({"nodePorts": [span(31000, 31007)], "exclusive": true})).await;
@@ -22,7 +22,10 @@ async fn the_failure_policy_decides_a_rejection_that_rests_on_a_stale_cache() {
     let logged = |text: &str| cluster.replicas.lock()[0].output().contains(text).then_some(());
     eventually("the failure of the watch", async || logged("missing RBAC permission")).await;
     remove(client, &format!("{OWN}/servicepools/gold")).await;
+    cluster.create_team_pool("late", json!({"nodePorts": [span(31010, 31017)], "exclusive": true})).await;
 
+    // The cache would admit the first request and reject the second, and both would be wrong.
+    cluster.assert_rejects("default", "web", &node_port(31013), "failed calling webhook").await;
     cluster.assert_rejects("default", "web", &node_port(31003), "failed calling webhook").await;
     cluster.configure(&json!({"failurePolicy": "Ignore"})).await;
     eventually("the failure policy", async || {
@@ -30,7 +33,7 @@ async fn the_failure_policy_decides_a_rejection_that_rests_on_a_stale_cache() {
     })
     .await;
     assert!(logged("its cache of servicepools is stale").is_some());
-    let chosen = cluster.post("gold", "member", &node_port(0)).await;
+    let chosen = cluster.post("kube-system", "system", &node_port(0)).await;
     assert_eq!(chosen.code, 201, "{}", chosen.json());
     assert!(chosen.headers["warning"].to_str().unwrap().contains("cache of servicepools is stale"));
 

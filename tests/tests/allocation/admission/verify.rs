@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_controllers_allocation::webhook::CLAIM_NOT_WRITTEN;
+use service_allocation::webhook::CLAIM_NOT_WRITTEN;
 use service_tests::servers::account::{self, Account};
 use service_tests::{
     cli::user::has as assert_contains_all,

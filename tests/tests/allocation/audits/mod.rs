@@ -13,11 +13,11 @@ use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
+use service_allocation::ledger::IN_USE;
+use service_allocation::{Gauges, Repair, Settings};
 use service_allocators::PortSharing;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
-use service_controllers_allocation::allocation::{Gauges, Repair, Settings};
-use service_controllers_allocation::ledger::IN_USE;
-use service_controllers_runtime::controller::Controller;
+use service_controller::controller::ControllerId;
 use service_lab_apiserver::server::Portless;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -38,11 +38,11 @@ impl Drop for Cluster {
     }
 }
 
-fn start_cluster(controllers: &[Controller], repair: Repair) -> Cluster {
+fn start_cluster(controllers: &[ControllerId], repair: Repair) -> Cluster {
     start_with_protection(controllers, repair, false)
 }
 
-fn start_with_protection(controllers: &[Controller], repair: Repair, protect: bool) -> Cluster {
+fn start_with_protection(controllers: &[ControllerId], repair: Repair, protect: bool) -> Cluster {
     start_with_gauges(controllers, (repair, protect), Gauges::default())
 }
 
@@ -68,7 +68,7 @@ async fn lab_with_stray_service(spec: Value) -> Portless {
     lab
 }
 
-fn start_with_gauges(controllers: &[Controller], options: (Repair, bool), gauges: Gauges) -> Cluster {
+fn start_with_gauges(controllers: &[ControllerId], options: (Repair, bool), gauges: Gauges) -> Cluster {
     start_on(open_lab(), crate::client, controllers, options, gauges)
 }
 
@@ -76,7 +76,7 @@ fn start_with_gauges(controllers: &[Controller], options: (Repair, bool), gauges
 fn start_on(
     lab: Portless,
     connect: impl FnOnce(&Portless) -> Client,
-    controllers: &[Controller],
+    controllers: &[ControllerId],
     (repair, protect): (Repair, bool),
     gauges: Gauges,
 ) -> Cluster {
@@ -138,7 +138,7 @@ fn cluster_ip_spec(ip: &str) -> Value {
 
 #[tokio::test]
 async fn a_missing_ip_address_is_recreated_and_reported_once() {
-    let cluster = start_cluster(&[Controller::Addresses], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::Addresses], Repair::Safe);
     cluster.create("a", cluster_ip_spec("10.96.0.5")).await;
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     let get_ip_address =
@@ -163,7 +163,7 @@ async fn a_missing_ip_address_is_recreated_and_reported_once() {
 /// update stored. The audit must then delete the recreated IPAddress, because nothing else will.
 #[tokio::test]
 async fn a_repaired_ip_address_is_released_without_an_event_once_the_update_is_stored() {
-    let cluster = start_cluster(&[Controller::Addresses], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::Addresses], Repair::Safe);
     let exists = async || cluster.names::<IPAddress>().await.contains(&"10.96.0.5".to_owned());
     cluster.create("a", cluster_ip_spec("10.96.0.5")).await;
     cluster.until("the repair", async |_: &Client| exists().await.then_some(())).await;
@@ -192,7 +192,7 @@ async fn try_to_take_address(cluster: &Cluster, tries: usize) -> usize {
 
 #[tokio::test]
 async fn protection_keeps_an_address_while_its_service_has_it() {
-    let cluster = start_with_protection(&[Controller::Addresses], Repair::Safe, true);
+    let cluster = start_with_protection(&[ControllerId::Addresses], Repair::Safe, true);
     cluster.create("a", cluster_ip_spec("10.96.0.5")).await;
     let find = async || Api::<IPAddress>::all(cluster.client.clone()).get_opt("10.96.0.5").await.unwrap();
     let with_finalizer = async |_: &Client| find().await.filter(|entry| entry.finalizers() == [IN_USE]);
@@ -212,7 +212,7 @@ async fn protection_keeps_an_address_while_its_service_has_it() {
 
 #[tokio::test]
 async fn without_protection_the_finalizer_is_removed_and_a_conflict_is_reported() {
-    let cluster = start_cluster(&[Controller::Addresses], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::Addresses], Repair::Safe);
     let with_finalizer = json!({"metadata": {"name": "10.96.0.5", "finalizers": [IN_USE, "example.com/other"]},
         "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "a"}}});
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
@@ -243,7 +243,7 @@ async fn without_protection_the_finalizer_is_removed_and_a_conflict_is_reported(
 
 #[tokio::test]
 async fn a_finding_without_a_safe_repair_is_only_reported() {
-    let cluster = start_cluster(&[Controller::Addresses], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::Addresses], Repair::Safe);
     let holder = json!({"metadata": {"name": "10.96.0.9"},
         "spec": {"parentRef": {"group": "example.com", "resource": "gateways", "namespace": "x", "name": "y"}}});
     cluster.create("a", cluster_ip_spec("10.96.0.9")).await;
@@ -260,7 +260,7 @@ async fn a_finding_without_a_safe_repair_is_only_reported() {
 #[tokio::test]
 async fn repair_mode_report_writes_only_events() {
     let lab = lab_with_stray_service(node_port_spec("10.96.0.5", 31000)).await;
-    let controllers = [Controller::Addresses, Controller::NodePorts];
+    let controllers = [ControllerId::Addresses, ControllerId::NodePorts];
     let cluster = start_on(lab, crate::client, &controllers, (Repair::Report, false), Gauges::default());
     let reported = async |_: &Client| {
         let events = cluster.events().await;
@@ -274,7 +274,7 @@ async fn repair_mode_report_writes_only_events() {
 
 #[tokio::test]
 async fn node_port_objects_follow_their_services() {
-    let cluster = start_cluster(&[Controller::NodePorts], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::NodePorts], Repair::Safe);
     let ports = json!([{"name": "dns", "port": 53, "protocol": "UDP", "nodePort": 30003}]);
     cluster
         .create(
@@ -313,7 +313,7 @@ async fn node_port_objects_follow_their_services() {
 
 #[tokio::test]
 async fn deleting_a_range_is_blocked_while_its_ports_are_allocated() {
-    let cluster = start_cluster(&[Controller::PortRanges, Controller::NodePorts], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::PortRanges, ControllerId::NodePorts], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = json!({"metadata": {"name": "more"}, "spec": {"firstPort": 31000, "lastPort": 31009}});
     ranges.create(&PostParams::default(), &serde_json::from_value(range).unwrap()).await.unwrap();
@@ -360,7 +360,7 @@ async fn deleting_a_range_is_blocked_while_its_ports_are_allocated() {
 
 #[tokio::test]
 async fn a_full_range_gets_one_event() {
-    let cluster = start_cluster(&[Controller::PortRanges], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::PortRanges], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     for (name, first, role) in [("more", 31000, "Dynamic"), ("fixed", 31010, "StaticOnly")] {
         let range = json!({"metadata": {"name": name},
@@ -386,7 +386,7 @@ async fn a_full_range_gets_one_event() {
 
 #[tokio::test]
 async fn overlapping_ranges_are_reported_and_invalid_ones_rejected() {
-    let cluster = start_cluster(&[Controller::PortRanges], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::PortRanges], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = |name: &str, first: i32, last: i32| -> NodePortRange {
         serde_json::from_value(
@@ -433,7 +433,7 @@ async fn audits_run_without_the_crds_and_use_them_once_installed() {
     let cluster = start_on(
         lab_with_stray_service(node_port_spec("10.96.0.5", 31000)).await,
         |lab| without_crds(lab, &crds_installed),
-        &[Controller::Addresses, Controller::NodePorts, Controller::Pools, Controller::PortRanges],
+        &[ControllerId::Addresses, ControllerId::NodePorts, ControllerId::Pools, ControllerId::PortRanges],
         (Repair::Safe, false),
         Gauges::default(),
     );
@@ -470,7 +470,7 @@ async fn until_event_message(cluster: &Cluster, reason: &str, name: &str) -> Str
 
 #[tokio::test]
 async fn a_pool_reports_its_usage_and_largest_users() {
-    let cluster = start_cluster(&[Controller::Pools], Repair::Safe);
+    let cluster = start_cluster(&[ControllerId::Pools], Repair::Safe);
     let pools: Api<ServicePool> = Api::all(cluster.client.clone());
     let pool = json!({"metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});
     pools.create(&PostParams::default(), &serde_json::from_value(pool).unwrap()).await.unwrap();

@@ -24,7 +24,7 @@ fn series_value(text: &str, series: &str) -> Option<u64> {
 async fn repair_mode_off_counts_findings_without_events_or_writes() {
     let mut registry = Default::default();
     let gauges = Gauges::register(&mut registry);
-    let controllers = [Controller::Addresses, Controller::NodePorts];
+    let controllers = [ControllerId::Addresses, ControllerId::NodePorts];
     let lab = lab_with_stray_service(node_port_spec("10.96.0.5", 31000)).await;
     let cluster = start_on(lab, crate::client, &controllers, (Repair::Off, false), gauges);
     cluster.create("b", node_port_spec("10.96.0.6", 30005)).await;
@@ -74,7 +74,7 @@ async fn repair_mode_off_counts_findings_without_events_or_writes() {
 async fn every_documented_series_is_exported() {
     let mut registry = Default::default();
     let cluster =
-        start_with_gauges(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
+        start_with_gauges(&[ControllerId::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
     let documented: BTreeSet<&str> = AUDITS_DOC
         .split(|c: char| !(c.is_ascii_lowercase() || c == '_'))
         .filter(|word| word.starts_with("service_ledger_") || word.starts_with("service_pool_"))
@@ -90,7 +90,7 @@ async fn every_documented_series_is_exported() {
 /// A valid Service is left outside the ranges if its range is deleted without the finalizer.
 #[tokio::test]
 async fn deleting_a_range_reports_the_services_left_outside() {
-    let controllers = [Controller::Addresses, Controller::NodePorts];
+    let controllers = [ControllerId::Addresses, ControllerId::NodePorts];
     let cluster = start_with_gauges(&controllers, (Repair::Safe, false), Gauges::default());
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = json!({"metadata": {"name": "more"}, "spec": {"firstPort": 31000, "lastPort": 31009}});
@@ -127,7 +127,7 @@ async fn deleting_a_range_reports_the_services_left_outside() {
 /// reports it.
 #[tokio::test]
 async fn a_problem_that_two_controllers_find_gets_one_event() {
-    let controllers = [Controller::Allocation, Controller::Addresses];
+    let controllers = [ControllerId::Allocation, ControllerId::Addresses];
     let lab = lab_with_stray_service(cluster_ip_spec("10.97.0.5")).await;
     let cluster = start_on(lab, crate::client, &controllers, (Repair::Safe, false), Gauges::default());
     let reported = async |_: &Client| {
@@ -145,7 +145,7 @@ async fn a_problem_that_two_controllers_find_gets_one_event() {
 async fn addresses_are_not_free_until_their_reservation_or_cool_down_expires() {
     let mut registry = Default::default();
     let cluster =
-        start_with_gauges(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
+        start_with_gauges(&[ControllerId::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
     let pools: Api<ServicePool> = Api::all(cluster.client.clone());
     let mut reservation = json!({"address": "10.96.0.128", "namespace": "default", "name": "absent"});
     let pool = json!({"metadata": {"name": "gold"},

@@ -5,8 +5,8 @@ use futures::FutureExt as _;
 use http::Method;
 use rand::RngExt as _;
 use serde_json::{Value, json};
-use service_controllers::runtime::{ControllerSet, Settings};
-use service_controllers_runtime::controller::Controller;
+use service_controller::controller::ControllerId;
+use service_controller_manager::controllers::{ControllerSet, Settings};
 use service_lab_apiserver::server::LabConfig;
 use service_tests::servers::lab::{SERVICES, service};
 
@@ -44,7 +44,7 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let max_endpoints_per_slice = if rng.random() { 2 } else { 100 };
     let program = move |start: Start| {
         let settings = Settings {
-            controllers: [Controller::Slices, Controller::Endpoints, Controller::Mirrors].into(),
+            controllers: [ControllerId::Slices, ControllerId::Endpoints, ControllerId::Mirrors].into(),
             max_endpoints_per_slice,
             concurrent_service_endpoint_syncs: concurrency,
             concurrent_endpoint_syncs: concurrency,

@@ -17,13 +17,13 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use serde_json::{Value, json};
+use service_allocation as allocation;
+use service_allocation::ledger;
+use service_allocation::webhook::{self, Replica, Stage, Webhook, WebhookMetrics};
 use service_allocators::pools::Share;
-use service_controllers::runtime;
-use service_controllers_allocation::allocation;
-use service_controllers_allocation::ledger;
-use service_controllers_allocation::webhook::{self, Replica, Stage, Webhook, WebhookMetrics};
-use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::report::metrics::WatchMetrics;
+use service_controller::controller::ControllerId;
+use service_controller::report::metrics::WatchMetrics;
+use service_controller_manager::controllers as runtime;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
 use service_tests::servers::external_controllers::OWN;
@@ -168,13 +168,14 @@ async fn fill_the_pool(run: &mut Run, registry: &Registry, replicas: &Replicas) 
 /// Runs the controllers as the `run` command does, with one election for all.
 async fn run_controllers(start: Start, allocates: bool) {
     let settings = runtime::Settings {
-        controllers: [Controller::Cidrs].into(),
+        controllers: [ControllerId::Cidrs].into(),
         leader_election: start.election,
         ..runtime::Settings::default()
     };
-    let audits = [Controller::Addresses, Controller::NodePorts, Controller::PortRanges, Controller::Pools];
+    let audits =
+        [ControllerId::Addresses, ControllerId::NodePorts, ControllerId::PortRanges, ControllerId::Pools];
     let ledger_settings = allocation::Settings {
-        controllers: audits.into_iter().chain(allocates.then_some(Controller::Allocation)).collect(),
+        controllers: audits.into_iter().chain(allocates.then_some(ControllerId::Allocation)).collect(),
         node_ports: NODE_PORTS.parse().unwrap(),
         ..crate::settings()
     };

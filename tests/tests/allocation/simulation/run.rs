@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use kube::Client;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use service_controllers_runtime::lease::Candidate;
+use service_controller::lease::Candidate;
 use service_lab_apiserver::server::LabConfig;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use serde_json::{Value, json};
-use service_controllers_allocation::webhook::CLAIM_NOT_WRITTEN;
+use service_allocation::webhook::CLAIM_NOT_WRITTEN;
 
 use super::harness::{Exchange, Fault, Lab, NO_FAULT};
 

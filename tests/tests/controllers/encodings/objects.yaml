@@ -93,7 +93,9 @@ services:
       sessionAffinityConfig: {clientIP: {timeoutSeconds: 7}}
       publishNotReadyAddresses: true
       trafficDistribution: PreferClose
-    status: {loadBalancer: {ingress: [{ip: 192.0.2.8, ipMode: Proxy}, {hostname: lb.example.test}]}}
+    status:
+      loadBalancer: {ingress: [{ip: 192.0.2.8, ipMode: Proxy}, {hostname: lb.example.test}]}
+      conditions: [{type: Example, status: "True", reason: Set, message: m, observedGeneration: 1, lastTransitionTime: "2026-01-01T00:00:00Z"}]
 endpointslices:
   - {metadata: {name: bare}, addressType: IPv6}
   - {metadata: {name: names}, addressType: FQDN, endpoints: [{addresses: [a.example.test]}], ports: [{}]}

@@ -4,9 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt as _};
 use http::Request;
-use k8s_openapi::api::{core::v1::Service, networking::v1::IPAddress};
 use serde_json::{Value, json};
-use service_client::objects::messages;
 use service_client::{
     objects::{self, Lenient, Read, Watched},
     protobuf::{self, ContentType},
@@ -15,8 +13,7 @@ use service_client::{
         stream::{Selectors, WatchEvent, events},
     },
 };
-use service_controllers_allocation::ledger::Trimmed;
-use service_nodeproxy::objects as proxy;
+use service_proxy::objects as proxy;
 use service_tests::servers::api_server::ApiServer;
 
 use super::{ENCODINGS, client, samples, server};
@@ -79,15 +76,15 @@ async fn compare<K: Watched>(server: &ApiServer) {
 
 /// Creates an Endpoints object with invalid UTF-8 in an annotation. Only a protobuf client can store such an annotation.
 async fn create_with_invalid_utf8(server: &ApiServer) {
-    let mut object = messages::Endpoints::default();
+    let mut object = objects::EndpointsWire::default();
     "binary".clone_into(&mut object.metadata.name);
-    object
-        .metadata
-        .annotations
-        .push(messages::Entry { key: "k".to_owned(), value: b"a\xf0\x9f\x98b\xff".to_vec() });
+    object.metadata.annotations.push(objects::Pair("k".to_owned(), "~~~~~~".to_owned()));
+    let mut body = protobuf::encode("v1", "Endpoints", &object);
+    let value = body.iter().position(|byte| *byte == b'~').unwrap();
+    body[value..][..6].copy_from_slice(b"a\xf0\x9f\x98b\xff");
     let request = Request::post("/api/v1/namespaces/default/endpoints")
         .header("content-type", ContentType::Protobuf.as_str())
-        .body(protobuf::encode("v1", "Endpoints", &object).into());
+        .body(body.into());
     assert_eq!(server.client.send(request.unwrap()).await.unwrap().code, 201);
 }
 
@@ -97,17 +94,13 @@ async fn lists_and_watches_agree() {
     let server = server().await;
     create_with_invalid_utf8(&server).await;
     compare::<objects::IpAddressWire>(&server).await;
-    compare::<Trimmed<IPAddress>>(&server).await;
     compare::<objects::PodWire>(&server).await;
-    compare::<objects::WatchedPod>(&server).await;
     compare::<objects::NodeWire>(&server).await;
     compare::<objects::ServiceWire>(&server).await;
-    compare::<Trimmed<Service>>(&server).await;
     compare::<objects::SliceWire>(&server).await;
     compare::<objects::EndpointsWire>(&server).await;
     compare::<proxy::ServiceWire>(&server).await;
     compare::<proxy::SliceWire>(&server).await;
-    compare::<proxy::NodeWire>(&server).await;
     compare::<proxy::ServiceCidrWire>(&server).await;
 }
 
@@ -115,7 +108,7 @@ async fn lists_and_watches_agree() {
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn an_object_with_invalid_utf8_is_not_lost() {
     let server = server().await;
-    let mut object = messages::Endpoints::default();
+    let mut object = objects::EndpointsWire::default();
     "binary".clone_into(&mut object.metadata.name);
     let owner = json!({"apiVersion": "v1", "kind": "K", "name": "~", "uid": "u"});
     object.metadata.owner_references.push(serde_json::from_value(owner).unwrap());

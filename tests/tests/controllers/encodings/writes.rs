@@ -5,23 +5,19 @@ use std::time::Duration;
 use http::{Method, Request, header};
 use kube::client::Body;
 use serde_json::{Value, json};
+use service_client::api::{RequestError, Write};
+use service_client::leadership::Leadership;
+use service_client::objects::{EndpointsWire, MetaWire, ObjectKind};
 use service_client::protobuf::ContentType;
-use service_client::{
-    api::{RequestError, Write},
-    leadership::Leadership,
-    objects::{EndpointsWire, MetaWire, ObjectKind},
-};
-use service_controllers::runtime::{ControllerSet, Settings};
-use service_controllers_endpoints::requests::{
-    endpoints,
-    slices::{self, SliceWrite},
-};
-use service_controllers_runtime::{
-    cache::{Interners, Slice},
-    controller::Controller,
-};
-use service_controllers_runtime::{client::KubeApi, subsets::Subset};
-use tokio::{sync::mpsc, time::timeout};
+use service_controller::client::KubeApi;
+use service_controller::controller::ControllerId;
+use service_controller_manager::controllers::{ControllerSet, Settings};
+use service_endpoints::cache::{Interners, Slice};
+use service_endpoints::requests::endpoints;
+use service_endpoints::requests::slices::{self, SliceWrite};
+use service_endpoints::subsets::Subset;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::{ENCODINGS, client, samples, server};
@@ -119,7 +115,7 @@ async fn the_first_writes_use_the_encoding_of_the_lists() {
             let inner = inner.clone();
             async move { inner.send(request).await }
         });
-        let settings = Settings { controllers: [Controller::Slices].into(), ..Settings::default() };
+        let settings = Settings { controllers: [ControllerId::Slices].into(), ..Settings::default() };
         tokio::select! {
             ended = ControllerSet::new(settings).run(kube::Client::new(recording, "default"), CancellationToken::new()) => panic!("{ended:?}"),
             first = timeout(Duration::from_mins(2), sent.recv()) => assert_eq!(first.unwrap().unwrap(), encoding.as_str()),

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use service_client::connect::{ClientHooks, connect};
 use service_client::leadership::Leadership;
 use service_client::protobuf::ContentType;
-use service_controllers_runtime::lease::{Candidate, Election};
+use service_controller::lease::{Candidate, Election};
 use service_tests::eventually::eventually;
 use service_tests::require;
 use service_tests::servers::api_server::ASSETS;

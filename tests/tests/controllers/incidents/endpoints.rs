@@ -107,7 +107,7 @@ pub(super) async fn stopped_pods(cluster: &Cluster) {
             json!({"phase": "Failed", "reason": "Evicted", "conditions": [disrupted, unready]}),
             "failed: Evicted",
         ),
-        ("poplar-62", json!({"phase": "Succeeded", "conditions": [unready]}), "completed"),
+        ("poplar-62", json!({"phase": "Succeeded", "conditions": [unready]}), "stopped by its kubelet"),
         ("poplar-63", json!({"phase": "Failed", "conditions": [unready]}), "failed"),
     ] {
         cluster.set_status(pod, status).await;

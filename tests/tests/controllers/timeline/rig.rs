@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
-use service_controllers_runtime::report::format::{INTERRUPTED, WATCHING};
+use service_controller::report::format::{INTERRUPTED, WATCHING};
 use service_history::logs::{Line, find_lines};
 use service_history::timeline::{Builder, Millis, Outage, OutageLog, Timeline};
 use service_tests::eventually::eventually;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_controllers_runtime::report::format::{INTERRUPTED, WATCHING};
+use service_controller::report::format::{INTERRUPTED, WATCHING};
 use service_tests::eventually::eventually;
 use service_tests::require;
 use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};

@@ -2,7 +2,7 @@
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_controllers_runtime::report::format::{
+use service_controller::report::format::{
     MISSING_ENDPOINTS, PORT_SUSPICION_ENDED, PORT_UNDECLARED, SLICES_CHANGED, SLICES_CURRENT,
     STALE_ENDPOINTS, WATCHING,
 };

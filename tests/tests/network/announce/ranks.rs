@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
+use service_tests::eventually::eventually;
 
 use super::lan::{SECONDARY_V4, V4, V6, add_secondary_network, build, until_only_responder, until_reached};
 use super::site::{POOLS, Server, Site, until_metric};
@@ -203,6 +204,30 @@ async fn an_interface_without_an_address_works_with_the_settings_of_the_guide() 
     until_only_responder(SECONDARY_V4, "n1-eth1").await;
     let attempt = in_namespace("far", || exchange(&format!("{SECONDARY_V4}:80"), "", 1));
     assert_eq!(attempt.join().unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+    site.until_condition("web", "on eth1, although rp_filter drops").await;
+    site.until_warning("web", "AnnouncerDegraded").await;
     set_rp_filter(0);
     until_reached("far", SECONDARY_V4, |node| node == "n1").await;
+    eventually("the end of the warning", async || {
+        site.condition("web").await.ends_with("on eth1").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_node_whose_rp_filter_drops_the_clients_holds_an_address_only_as_a_last_resort() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    add_secondary_network("1 2");
+    sh("ip -n n1 -4 addr flush dev eth1
+        for node in n1 n2; do ip netns exec $node sh -c 'echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter'; done");
+    site.patch_node("n2", json!({"spec": {"unschedulable": true}})).await;
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{SECONDARY_V4}/32")], "interfaces": ["eth1"]})).await;
+    site.create_service("web", json!({})).await;
+    until_reached("client", SECONDARY_V4, |node| node == "n2").await;
+
+    assert!(site.announcers.remove("n2").unwrap().terminate().await.unwrap().success());
+    site.until_condition("web", &format!("node n1 announces {SECONDARY_V4} on eth1, although rp_filter"))
+        .await;
 }

@@ -48,6 +48,7 @@ async fn a_harmful_takeover_fails_until_it_is_accepted_or_kube_proxy_stops(
     let (status, log) = spawn(&node, &format!("{flags} --preflight")).ended().await.unwrap();
     assert_eq!(status.code(), Some(1), "{log}");
     has(&log, &[&ignore]);
+    assert_eq!(log.contains("conntrack.tcpBeLiberal"), variant == "legacy", "{log}");
     assert_passes(&node, &format!("{flags} {ignore}")).await;
 
     let mut ours = spawn(&node, &format!("{flags} --ignore-takeover-checks=ipvs-firewall"));

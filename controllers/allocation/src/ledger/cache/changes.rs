@@ -5,12 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use service_allocators::ServiceKey;
 use service_allocators::pools::{Pools, Value};
-
-use super::LedgerCache;
-use crate::report::trigger::Event;
-use crate::text::Text;
+use service_allocators::{AllocationTracker, ServiceKey};
+use service_client::text::Text;
+use service_controller::report::trigger::Event;
 
 /// The cause of a change: a watch event, and the name of the changed object. The name is `None` if the Service itself changed.
 pub(crate) type ChangeCause = (Event, Option<Text>);
@@ -36,7 +34,7 @@ impl Changes {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ChangeLog {
+pub(in crate::ledger) struct ChangeLog {
     pending: Changes,
     /// A standby replica and the webhook have no use for changes, so a muted log collects no changes.
     is_muted: bool,
@@ -74,28 +72,31 @@ impl ChangeLog {
             self.pending.pools.extend(names.into_iter().map(str::to_owned));
         }
     }
-}
 
-impl LedgerCache {
     /// Returns the changes since the last call.
-    pub(in crate::ledger) fn take_changes(&mut self) -> Changes {
-        let changes = std::mem::take(&mut self.changes.pending);
-        if self.changes.is_muted { Changes::default() } else { changes }
+    pub(in crate::ledger) fn take(&mut self) -> Changes {
+        let changes = std::mem::take(&mut self.pending);
+        if self.is_muted { Changes::default() } else { changes }
     }
 
-    pub(in crate::ledger) const fn mute_changes(&mut self, is_muted: bool) {
-        self.changes.is_muted = is_muted;
+    pub(in crate::ledger) const fn mute(&mut self, is_muted: bool) {
+        self.is_muted = is_muted;
     }
 
-    pub(super) fn notify_address_holders(&mut self, address: IpAddr, cause: &ChangeCause) {
-        for key in self.tracker.services_with(address) {
-            self.changes.note_service_change(key, cause);
+    pub(super) fn note_address_holders(
+        &mut self,
+        tracker: &AllocationTracker,
+        address: IpAddr,
+        cause: &ChangeCause,
+    ) {
+        for key in tracker.services_with(address) {
+            self.note_service_change(key, cause);
         }
     }
 
-    pub(super) fn notify_port_holders(&mut self, port: u16, cause: &ChangeCause) {
-        for holder in self.tracker.ledger.ports.holders(port) {
-            self.changes.note_service_change(&holder.owner, cause);
+    pub(super) fn note_port_holders(&mut self, tracker: &AllocationTracker, port: u16, cause: &ChangeCause) {
+        for holder in tracker.ledger.ports.holders(port) {
+            self.note_service_change(&holder.owner, cause);
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The ledger's cache: the state that is built from the watch events of all resource kinds. It watches nothing and decides nothing.
 //!
-//! Most fields of [`LedgerCache`] have their own module, which defines the field's type and the methods that maintain it. The module
-//! `responses` updates the cache when the API server responds to one of our requests.
+//! Each field of [`LedgerCache`] has its own type and module. A method that needs only one field belongs to that type. The methods that
+//! update several fields are in the module of their cause: `services`, `records`, `ranges`, `violations`, and `responses` for the API
+//! server's responses to our requests.
 
 mod changes;
 mod kinds;
@@ -20,6 +21,7 @@ use service_allocators::pools::{Pools, Value};
 use service_allocators::{
     AllocationTracker, Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing,
 };
+use tokio::time::Instant;
 
 use changes::ChangeCause;
 pub use changes::Changes;
@@ -47,23 +49,23 @@ pub struct LedgerCache {
     pub(crate) tracker: AllocationTracker,
     mode: Mode,
     /// Which kinds have been listed, and which the server does not serve.
-    kinds: kinds::Kinds,
+    pub(crate) kinds: kinds::Kinds,
     services: services::Services,
     /// The IPAddresses and NodePorts.
     records: records::Records,
     /// The ServiceCIDRs, NodePortRanges and ServicePools.
     ranges: ranges::Ranges,
-    namespaces: namespaces::Namespaces,
+    pub(crate) namespaces: namespaces::Namespaces,
     /// For the status of pools: how many values each namespace has.
-    users: users::Users,
+    pub(crate) users: users::Users,
     /// For the status of pools and ranges: the Services that break their rules.
     violations: violations::Violations,
     /// For the webhook: the values that were released recently.
     pub(crate) releases: Releases,
     /// For the webhook: the allocated addresses that no cached Service uses.
-    unbound: unbound::Unbound,
+    pub(crate) unbound: unbound::Unbound,
     /// The changes that the listener has not been notified of yet.
-    changes: changes::ChangeLog,
+    pub(super) changes: changes::ChangeLog,
 }
 
 impl LedgerCache {
@@ -103,5 +105,19 @@ impl LedgerCache {
     /// Whether any ServicePool, NodePortRange or user-created NodePort restricts the values of Services.
     pub(crate) fn has_rules(&self) -> bool {
         !self.pools().is_empty() || !self.port_ranges().is_empty() || self.has_manual_ports()
+    }
+
+    /// Whether cluster IPs can be checked: the server has IPAddresses and ServiceCIDRs (Kubernetes 1.33), and a ServiceCIDR is cached.
+    pub(crate) fn knows_addresses(&self) -> bool {
+        self.kinds.serves("ipaddresses") && self.kinds.serves("servicecidrs") && !self.cidrs().is_empty()
+    }
+
+    /// Records that a list of a kind is complete.
+    pub(super) fn mark_listed(&mut self, kind: &'static str) {
+        self.releases.listed = Some(Instant::now());
+        if self.kinds.mark_listed(kind) {
+            // The server has begun to serve this kind, so existing Services may now need objects of it, such as NodePorts.
+            self.changes.note_range_change();
+        }
     }
 }

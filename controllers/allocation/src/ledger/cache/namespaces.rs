@@ -5,15 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use foldhash::{HashMap, HashSet};
 use service_allocators::ServiceKey;
 
-use super::LedgerCache;
-use crate::report::trigger::Event;
-
 type Labels = BTreeMap<String, String>;
 
 static NO_LABELS: Labels = Labels::new();
 
 #[derive(Debug, Default)]
-pub(super) struct Namespaces {
+pub(crate) struct Namespaces {
     pub(super) labels: HashMap<String, Labels>,
     /// The values of the annotation `require-pool`.
     required_pools: HashMap<String, String>,
@@ -21,59 +18,55 @@ pub(super) struct Namespaces {
     awaited: BTreeSet<String>,
 }
 
-impl LedgerCache {
+impl Namespaces {
     /// The labels of a namespace.
     pub(crate) fn labels(&self, namespace: &str) -> &BTreeMap<String, String> {
-        self.namespaces.labels.get(namespace).unwrap_or(&NO_LABELS)
+        self.labels.get(namespace).unwrap_or(&NO_LABELS)
     }
 
     /// The value of a namespace's annotation `require-pool`.
     pub(crate) fn required_pool(&self, namespace: &str) -> Option<&str> {
-        self.namespaces.required_pools.get(namespace).map(String::as_str)
+        self.required_pools.get(namespace).map(String::as_str)
     }
 
-    pub(crate) fn set_required_pool(&mut self, namespace: &str, pool: Option<&str>) {
-        if self.required_pool(namespace) == pool {
-            return;
-        }
-        match pool {
-            Some(pool) => self.namespaces.required_pools.insert(namespace.to_owned(), pool.to_owned()),
-            None => self.namespaces.required_pools.remove(namespace),
+    /// Returns whether the required pool changed.
+    pub(super) fn set_required_pool(&mut self, namespace: &str, pool: Option<&str>) -> bool {
+        let old = match pool {
+            Some(pool) => self.required_pools.insert(namespace.to_owned(), pool.to_owned()),
+            None => self.required_pools.remove(namespace),
         };
-        let pending = self.pending_services().iter().filter(|key| key.namespace() == namespace);
-        for key in pending.cloned().collect::<Vec<_>>() {
-            self.changes.note_service_change(&key, &(Event::RangesOrPools, None));
-        }
+        old.as_deref() != pool
     }
 
-    /// Records that a Service is cached without its namespace.
-    pub(super) fn await_namespace(&mut self, name: &str) {
+    /// Records that a Service is cached without its namespace. `services` are all cached Services.
+    pub(super) fn await_namespace<'a>(
+        &mut self,
+        name: &str,
+        services: impl ExactSizeIterator<Item = &'a ServiceKey>,
+    ) {
         // The namespace may already be deleted, in which case it never arrives and would stay in `awaited` forever. So the set is pruned
         // to the namespaces that still have Services.
-        if self.namespaces.awaited.len() > 2 * self.services.by_key.len() {
-            let in_use: HashSet<&str> = self.services.by_key.keys().map(ServiceKey::namespace).collect();
-            self.namespaces.awaited.retain(|name| in_use.contains(name.as_str()));
+        if self.awaited.len() > 2 * services.len() {
+            let in_use: HashSet<&str> = services.map(ServiceKey::namespace).collect();
+            self.awaited.retain(|name| in_use.contains(name.as_str()));
         }
-        self.namespaces.awaited.insert(name.to_owned());
+        self.awaited.insert(name.to_owned());
     }
 
-    pub(crate) fn set_namespace(&mut self, name: String, labels: Labels) {
-        let was_awaited = self.namespaces.awaited.remove(&name);
-        let is_relabelled = self.namespaces.labels.get(&name).is_some_and(|old| *old != labels);
-        let changed = (was_awaited || is_relabelled).then(|| name.clone());
-        self.namespaces.labels.insert(name, labels);
-        if let Some(name) = changed {
-            self.recheck_namespace(&name);
-        }
+    /// Returns whether the namespace's Services must be checked again, because they were checked against other labels or none.
+    pub(super) fn set_labels(&mut self, name: &str, labels: Labels) -> bool {
+        let is_relabelled = self.labels.get(name).is_some_and(|old| *old != labels);
+        self.labels.insert(name.to_owned(), labels);
+        self.awaited.remove(name) || is_relabelled
     }
 
-    pub(in crate::ledger) fn remove_namespace(&mut self, name: &str) {
-        self.namespaces.labels.remove(name);
-        self.namespaces.required_pools.remove(name);
+    pub(in crate::ledger) fn remove(&mut self, name: &str) {
+        self.labels.remove(name);
+        self.required_pools.remove(name);
     }
 
-    pub(in crate::ledger) fn namespaces(&self) -> impl Iterator<Item = &str> {
-        self.namespaces.labels.keys().map(String::as_str)
+    pub(in crate::ledger) fn names(&self) -> impl Iterator<Item = &str> {
+        self.labels.keys().map(String::as_str)
     }
 }
 
@@ -83,6 +76,7 @@ mod tests {
     use service_allocators::PortSharing;
 
     use super::*;
+    use crate::ledger::LedgerCache;
 
     #[test]
     fn await_namespace_forgets_the_namespaces_that_have_no_services_left() {

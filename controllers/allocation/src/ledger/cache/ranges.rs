@@ -225,15 +225,15 @@ mod tests {
         ]);
         cache.set_pools(serde_json::from_value(pools).unwrap());
         cache.index_violations(0);
-        assert_eq!(cache.take_changes().pools.len(), 5);
+        assert_eq!(cache.changes.take().pools.len(), 5);
 
         let service = json!({"metadata": {"namespace": "shop", "name": "web"},
             "spec": {"type": "NodePort", "ports": [{"port": 80, "nodePort": 30016}]}});
         cache.set_service(&serde_json::from_value(service).unwrap(), 0);
-        let added = cache.take_changes();
+        let added = cache.changes.take();
         assert_eq!(Vec::from_iter(&added.pools), ["cools", "lists", "reserves", "selects"]);
         assert!(!added.ranges);
         cache.remove_service(&ServiceKey::new("shop", "web"), 0);
-        assert_eq!(cache.take_changes().pools, added.pools);
+        assert_eq!(cache.changes.take().pools, added.pools);
     }
 }

@@ -4,6 +4,7 @@
 //! *assumed* record is a placeholder for an object whose create request has had no response yet.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use foldhash::HashSet;
 use k8s_openapi::api::networking::v1::IPAddress;
@@ -150,7 +151,7 @@ impl LedgerCache {
         if let Some(old_parent) = old.and_then(|old| old.parent.as_ref()) {
             self.changes.note_service_change(old_parent, &cause);
         }
-        if old.is_none() && record.kind == RecordKind::Port && record.managed && self.is_complete() {
+        if old.is_none() && record.kind == RecordKind::Port && record.managed && self.kinds.is_complete() {
             self.records.ports_added_after_sync.insert(record.name.clone());
         }
         self.track_value(&record, now);
@@ -253,10 +254,24 @@ impl LedgerCache {
             self.changes.note_service_change(parent, cause);
         }
         if let Some(address) = record.address() {
-            self.notify_address_holders(address, cause);
+            self.changes.note_address_holders(&self.tracker, address, cause);
         }
         if let Some(port) = record.number() {
-            self.notify_port_holders(port, cause);
+            self.changes.note_port_holders(&self.tracker, port, cause);
+        }
+    }
+
+    /// Must be called for the addresses whose Service or IPAddress has changed.
+    pub(super) fn update_unbound(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
+        if self.mode != Mode::Admit {
+            return;
+        }
+        for address in addresses {
+            let is_unbound = self.tracker.services_with(address).is_empty()
+                && self
+                    .record(RecordKind::Address, &address.to_string())
+                    .is_some_and(|record| record.managed);
+            self.unbound.set(address, is_unbound);
         }
     }
 }

@@ -8,11 +8,11 @@
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::ServiceKey;
 use service_allocators::pools::Seconds;
+use service_client::text::Uid;
 
 use super::LedgerCache;
 use super::services::key_of;
 use crate::ledger::record::{Record, RecordKind};
-use crate::text::Uid;
 
 /// The UID and version of a cached object. It is taken before a request, to see afterwards whether the cache has changed.
 pub(crate) type CachedVersion = Option<(Uid, u64)>;
@@ -87,10 +87,10 @@ impl LedgerCache {
 mod tests {
     use serde_json::json;
     use service_allocators::PortSharing;
+    use service_controller::report::trigger::Event;
 
     use super::*;
     use crate::ledger::{Changes, Ledger};
-    use crate::report::trigger::Event;
 
     const NOW: Seconds = 1_000_000;
 
@@ -168,10 +168,10 @@ mod tests {
             pending.spec = Some(k8s_openapi::api::core::v1::ServiceSpec::default());
             cache.set_service(&pending, NOW);
             assert!(cache.pending_services().contains(&key()));
-            cache.take_changes();
+            cache.changes.take();
             cache.set_record(assumed_record(), NOW);
             cache.remove_record(RecordKind::Address, "10.96.0.5", NOW);
-            assert!(cache.take_changes().services.is_empty());
+            assert!(cache.changes.take().services.is_empty());
         });
     }
 
@@ -227,16 +227,16 @@ mod tests {
         ledger().with(|cache| {
             cache.set_service(&service(5), NOW);
             cache.set_record(record("record-uid", 6), NOW);
-            let changes = cache.take_changes();
+            let changes = cache.changes.take();
             assert_eq!(changes.services[&key()], (Event::ServiceAdded, None));
             cache.begin_service_list();
             cache.begin_record_list(RecordKind::Address);
             cache.set_service(&service(5), NOW);
             cache.set_record(record("record-uid", 6), NOW);
-            assert!(cache.take_changes().is_empty());
+            assert!(cache.changes.take().is_empty());
             cache.set_record(record("record-uid", 7), NOW);
             cache.set_service(&service(8), NOW);
-            let changes = cache.take_changes();
+            let changes = cache.changes.take();
             assert_eq!(changes.services[&key()], (Event::AddressChanged, Some("10.96.0.5".into())));
             assert!(!changes.usage, "nothing was allocated or released");
         });

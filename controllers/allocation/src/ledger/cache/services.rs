@@ -10,13 +10,13 @@ use foldhash::{HashMap, HashSet};
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Seconds, Value};
+use service_client::text::Uid;
+use service_controller::report::trigger::Event;
 
 use super::{LedgerCache, Mode};
 use crate::ledger::log;
 use crate::ledger::record::version_of;
 use crate::ledger::service::CachedService;
-use crate::report::trigger::Event;
-use crate::text::Uid;
 
 /// How many pending Services are enqueued when a value is released. Only one Service gets the value, but several are enqueued in case
 /// some are deleted before their reconcile.
@@ -142,10 +142,10 @@ impl LedgerCache {
         self.changes.note_service_change(key, &(Event::ServiceDeleted, None));
         // Another Service may be waiting for one of the released values.
         for address in old.addresses() {
-            self.notify_address_holders(*address, &(Event::ValueReleased, None));
+            self.changes.note_address_holders(&self.tracker, *address, &(Event::ValueReleased, None));
         }
         for (port, _) in old.ports() {
-            self.notify_port_holders(*port, &(Event::ValueReleased, None));
+            self.changes.note_port_holders(&self.tracker, *port, &(Event::ValueReleased, None));
         }
         self.enqueue_pending();
     }
@@ -207,6 +207,21 @@ impl LedgerCache {
         for key in pending.range((from, Bound::Unbounded)).chain(pending.iter()).take(ENQUEUED_PER_RELEASE) {
             self.changes.note_service_change(key, &(Event::ValueReleased, None));
             *last_enqueued = Some(key.clone());
+        }
+    }
+
+    /// Counts the values that each namespace has from each pool, unless the counts are current.
+    pub(crate) fn count_users(&mut self) {
+        self.users
+            .count(&self.tracker.pools, self.services.by_key.iter().map(|(key, cached)| (key, &**cached)));
+    }
+
+    /// Sets the pool that a namespace requires, and enqueues the namespace's pending Services if that is a change.
+    pub(crate) fn set_required_pool(&mut self, namespace: &str, pool: Option<&str>) {
+        if self.namespaces.set_required_pool(namespace, pool) {
+            for key in self.services.pending.iter().filter(|key| key.namespace() == namespace) {
+                self.changes.note_service_change(key, &(Event::RangesOrPools, None));
+            }
         }
     }
 }

@@ -5,11 +5,10 @@
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Kind, PoolUsers, Pools};
 
-use super::LedgerCache;
 use crate::ledger::service::CachedService;
 
 #[derive(Debug, Default)]
-pub(super) struct Users {
+pub(crate) struct Users {
     /// `None` until the values have been counted for the current pools.
     counted: Option<PoolUsers>,
     #[cfg(test)]
@@ -44,33 +43,35 @@ impl Users {
     pub(super) fn invalidate(&mut self) {
         self.counted = None;
     }
-}
 
-impl LedgerCache {
     /// Counts all Services, unless the counts are current.
-    pub(crate) fn count_users(&mut self) {
-        if self.users.counted.is_some() {
+    pub(super) fn count<'a>(
+        &mut self,
+        pools: &Pools,
+        services: impl Iterator<Item = (&'a ServiceKey, &'a CachedService)>,
+    ) {
+        if self.counted.is_some() {
             return;
         }
-        self.users.counted = Some(PoolUsers::default());
+        self.counted = Some(PoolUsers::default());
         #[cfg(test)]
         {
-            self.users.recounts += 1;
+            self.recounts += 1;
         }
-        for (key, cached) in &self.services.by_key {
-            self.users.update(&self.tracker.pools, key, None, Some(cached));
+        for (key, cached) in services {
+            self.update(pools, key, None, Some(cached));
         }
     }
 
     /// The `limit` namespaces that use the most values of a pool, each with its count, largest first. `kind` restricts the count to one
-    /// kind of value. The result is empty before [`Self::count_users`] is called.
-    pub(crate) fn largest_users(
+    /// kind of value. The result is empty before `LedgerCache::count_users` is called.
+    pub(crate) fn largest(
         &self,
         pool: &str,
         kind: Option<Kind>,
         limit: usize,
     ) -> impl Iterator<Item = (&str, u64)> {
-        self.users.counted.iter().flat_map(move |users| users.largest(pool, kind, limit))
+        self.counted.iter().flat_map(move |users| users.largest(pool, kind, limit))
     }
 }
 
@@ -83,7 +84,7 @@ mod tests {
     use service_allocators::PortSharing;
 
     use super::*;
-    use crate::ledger::{Changes, Ledger};
+    use crate::ledger::{Changes, Ledger, LedgerCache};
 
     fn service(number: usize, namespace: usize, version: usize, ip: usize, port: usize) -> Service {
         let name = format!("s{number}");
@@ -103,7 +104,7 @@ mod tests {
 
     fn largest(cache: &mut LedgerCache) -> Vec<(String, u64)> {
         cache.count_users();
-        cache.largest_users("gold", None, 3).map(|(namespace, count)| (namespace.to_owned(), count)).collect()
+        cache.users.largest("gold", None, 3).map(|(namespace, count)| (namespace.to_owned(), count)).collect()
     }
 
     /// After any change of a Service, the counts equal the result of a full recount. Only a change of the pools causes a recount.

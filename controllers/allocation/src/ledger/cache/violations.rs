@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Policy, Seconds, UnusedCause, UnusedReservation, Violation};
+use service_controller::report::trigger::Event;
 
 use super::LedgerCache;
 use crate::ledger::labels::PackedLabels;
-use crate::report::trigger::Event;
 
 #[derive(Debug, Default)]
 pub(super) struct Violations {
@@ -67,7 +67,7 @@ impl LedgerCache {
 
     pub(super) fn recheck_service(&mut self, key: &ServiceKey, now: Seconds) {
         if self.service(key).is_some() && !self.namespaces.labels.contains_key(key.namespace()) {
-            self.await_namespace(key.namespace());
+            self.namespaces.await_namespace(key.namespace(), self.services.by_key.keys());
         }
         let Some(mut index) = self.violations.index.take() else { return };
         let found = self.violations_of(key, now);
@@ -82,9 +82,10 @@ impl LedgerCache {
         self.violations.index = Some(index);
     }
 
-    /// Checks the Services of a namespace whose labels changed.
-    pub(super) fn recheck_namespace(&mut self, namespace: &str) {
-        if self.changes.is_muted() || !self.tracker.pools.selects_namespaces() {
+    /// Sets the labels of a namespace, and checks its Services again if the labels changed.
+    pub(crate) fn set_namespace(&mut self, namespace: &str, labels: BTreeMap<String, String>) {
+        let has_changed = self.namespaces.set_labels(namespace, labels);
+        if !has_changed || self.changes.is_muted() || !self.tracker.pools.selects_namespaces() {
             return;
         }
         let now = jiff::Timestamp::now().as_second();

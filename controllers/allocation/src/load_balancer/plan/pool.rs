@@ -9,10 +9,10 @@ use service_api::crds::metallb::IPAddressPool;
 use service_api::crds::servicepool::User;
 use service_api::crds::{Fill, LoadBalancerPool};
 use service_client::watch::cache::ObjectName;
-use service_controllers_runtime::report::words::few;
+use service_controller::report::words::few;
 
 use super::service::ASSIGNED;
-use crate::allocation::{DesiredCondition, recorded_usage_level, reservations_condition, with_condition};
+use crate::{DesiredCondition, recorded_usage_level, reservations_condition, with_condition};
 
 /// The status lists at most this many of the namespaces that use the pool.
 const MAX_NAMED_USERS: usize = 5;

@@ -19,7 +19,7 @@ use service_allocators::{Family, ServiceKey};
 use service_api::service::spec_of;
 
 use super::ownership::Ownership;
-use crate::allocation::{DesiredCondition, RESERVATION_UNUSED, with_condition};
+use crate::{DesiredCondition, RESERVATION_UNUSED, with_condition};
 
 /// The reason of the condition when nothing is wrong.
 pub(crate) const ASSIGNED: &str = "Assigned";
@@ -82,6 +82,7 @@ pub(crate) fn decide(
         && has_request(service)
         && !allocator.plan(service, &[], namespace, now_seconds).addresses.is_empty();
     if (is_foreign && !takes_over) || backoff_end.is_some() {
+        let is_waiting = is_foreign && has_request(service);
         let message = format!(
             "{}. The Service's addresses are left alone. If the other controller is gone, request an address or a pool, or clear \
              status.loadBalancer",
@@ -91,11 +92,20 @@ pub(crate) fn decide(
             && ownership.addresses.is_empty()
             && rival.is_none()
         {
-            return Decision { warnings: vec![(OTHER_CONTROLLER, message)], ..Decision::default() };
+            return Decision {
+                warnings: vec![(OTHER_CONTROLLER, message)],
+                is_waiting,
+                ..Decision::default()
+            };
         }
         let decision =
             condition_decision(service, !is_foreign && !stored.is_empty(), (OTHER_CONTROLLER, message), now);
-        return Decision { recheck_at: backoff_end, is_contested: backoff_end.is_some(), ..decision };
+        return Decision {
+            recheck_at: backoff_end,
+            is_contested: backoff_end.is_some(),
+            is_waiting,
+            ..decision
+        };
     }
 
     let remembered = if stored.is_empty() || takes_over { &ownership.addresses } else { &stored };

@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::Service;
 use service_allocators::Family;
 use service_allocators::pools::{Value, Violation, values_of};
 use service_api::service;
+use service_controller::report::words::few;
 
 use super::{Decision, Input, Reason, WaitReason};
-use crate::report::words::few;
 use crate::webhook::review::Change;
 
 impl Input<'_> {

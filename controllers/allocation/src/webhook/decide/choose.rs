@@ -157,9 +157,8 @@ impl Input<'_> {
                 .map(wait_reason_for_shortage)
                 .or(is_withheld.then_some(WaitReason::CacheMayLag)),
             exhausted: exhausted_pools(shortage),
-            is_unconfirmed: false,
-            reasons: Vec::new(),
             descriptions: self.describe(&choice.service, &chosen),
+            ..Decision::default()
         }
     }
 

@@ -72,6 +72,8 @@ pub(super) struct Decision {
     pub(super) exhausted: Vec<String>,
     /// Whether the cache showed a pool as exhausted, but reads from the API server could not confirm that.
     pub(super) is_unconfirmed: bool,
+    /// Whether the claim could not be written to the Lease.
+    pub(super) is_unclaimed: bool,
     pub(super) reasons: Vec<Reason>,
     pub(super) descriptions: Vec<ChosenValue>,
 }
@@ -198,7 +200,7 @@ impl Input<'_> {
     /// at random, so with several ranges it could reject the address that the webhook chose.
     fn leaves_addresses_to_server(&self) -> bool {
         self.change.dry_run
-            && [Family::V4, Family::V6].into_iter().any(|family| self.ranges(family).count() > 1)
+            && [Family::V4, Family::V6].into_iter().any(|family| self.ranges(family).nth(1).is_some())
     }
 
     fn ranges(&self, family: Family) -> impl Iterator<Item = RangeUsage> {

@@ -17,10 +17,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use service_client::text::Text;
+
 use super::draft::{Action, Draft};
 use crate::cache::{Endpoint, Hints};
 use crate::index::topology::Topology;
-use crate::text::Text;
 
 /// The fraction by which an endpoint's traffic may exceed an even share.
 const OVERLOAD_THRESHOLD: f64 = 0.2;

@@ -5,14 +5,14 @@
 use std::sync::Arc;
 
 use foldhash::HashSet;
+use service_client::keys;
+use service_client::text::{Text, Uid};
 
 use super::SlicePlan;
 use super::writes::with_trigger_time;
 use crate::cache::{AddressType, Endpoint, Protocol, Service, Slice, Target};
 use crate::index::Index;
-use crate::keys;
 use crate::requests::slices::SliceWrite;
-use crate::text::{Text, Uid};
 
 /// Removes the pods that the `mirror` of the Service's Endpoints object replaces, and deletes the slices that become empty. Every other
 /// endpoint stays, as with upstream's controller, because it may be the only one that works.

@@ -14,8 +14,10 @@ mod leftover;
 mod packer;
 mod writes;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use service_client::text::Text;
 use smallvec::SmallVec;
 
 use self::desired::DesiredEndpoints;
@@ -24,8 +26,8 @@ use self::hints::{CountByZone, HintOutcome};
 pub use self::leftover::{unmirrored_pods, without_selector};
 use super::inputs::{Inputs, Scope};
 use crate::cache::{AddressType, Slice};
+use crate::index::Namespace;
 use crate::requests::slices::SliceWrite;
-use crate::text::Text;
 
 /// The writes for a Service, and the facts that its metrics and Events report.
 #[derive(Clone, Debug, Default)]
@@ -91,4 +93,29 @@ pub(crate) fn has_extra_empty_slice(slices: &[Arc<Slice>]) -> bool {
         slice.ports.is_empty() && slices.iter().filter(|other| other.family == slice.family).count() == 1
     };
     slices.iter().any(|slice| slice.endpoints.is_empty() && !is_sole_placeholder(slice))
+}
+
+/// Plans only the `changed` pods if that gives the same result as planning all pods of the Service.
+pub(crate) fn cheapest(
+    inputs: &Inputs<'_>,
+    namespace: &Namespace,
+    changed: Option<&BTreeSet<Text>>,
+) -> SlicePlan {
+    changed.and_then(|changed| incremental(inputs, namespace, changed)).unwrap_or_else(|| {
+        let pods = namespace.pods.pods_of(&inputs.service.name).map(Arc::as_ref).collect();
+        // Only an incremental plan can be `None`.
+        plan(inputs, &Scope::All(pods)).unwrap_or_default()
+    })
+}
+
+/// Plans only the `changed` pods. Returns `None` if the result depends on the other pods too.
+fn incremental(inputs: &Inputs<'_>, namespace: &Namespace, changed: &BTreeSet<Text>) -> Option<SlicePlan> {
+    if inputs.service.topology_auto || has_extra_empty_slice(inputs.slices) {
+        return None;
+    }
+    let (service, pods) = (&inputs.service.name, &namespace.pods);
+    let touched = namespace.slices.get(service)?.holding(changed.iter())?;
+    let changed =
+        changed.iter().map(|name| (name.clone(), pods.pod_of(service, name).map(Arc::as_ref))).collect();
+    plan(inputs, &Scope::Pods { changed, touched })
 }

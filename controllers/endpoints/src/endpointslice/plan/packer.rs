@@ -16,6 +16,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
+use service_client::keys;
+use service_client::text::Text;
 
 use super::SlicePlan;
 use super::desired::DesiredEndpoints;
@@ -23,8 +25,6 @@ use super::draft::{Action, Draft};
 use super::writes::slice_labels;
 use crate::cache::{AddressType, Endpoint, Hinting, Hints, Ports, Service, Slice};
 use crate::endpointslice::inputs::{Inputs, Scope};
-use crate::keys;
-use crate::text::Text;
 
 /// Returns a draft of every existing and new slice of an IP family, and counts the changed endpoints in `plan`.
 pub(super) fn pack(

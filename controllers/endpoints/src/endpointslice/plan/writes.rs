@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use service_client::keys;
+use service_client::objects::metadata::{Seconds, rfc3339};
+use service_client::text::{Labels, Text, Uid};
+
 use super::draft::{Action, Draft};
-use crate::cache::{AddressType, Owner, Seconds, Service, Slice, rfc3339};
+use crate::cache::{AddressType, Owner, Service, Slice};
 use crate::endpointslice::inputs::Inputs;
-use crate::keys;
 use crate::requests::slices::SliceWrite;
-use crate::text::{Labels, Text, Uid};
 
 /// Returns the writes for one IP family. A create and a delete are combined into one update, which reuses the old slice.
 pub(super) fn from_drafts(inputs: &Inputs<'_>, family: AddressType, drafts: Vec<Draft>) -> Vec<SliceWrite> {

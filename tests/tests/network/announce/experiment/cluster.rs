@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -36,11 +37,15 @@ pub(super) struct Cluster {
     _monitor_log: NamedTempFile,
     macs: [(Node, String); 3],
     exited_announcer_logs: Vec<String>,
+    /// The events so far, each with its time.
+    events: Vec<String>,
+    /// The directory for the logs and the rules.
+    evidence: PathBuf,
 }
 
 impl Cluster {
     /// Starts the cluster. Every node except the first starts cordoned.
-    pub(super) async fn start(script: &Script, has_forwarding: bool) -> Self {
+    pub(super) async fn start(script: &Script, has_forwarding: bool, evidence: PathBuf) -> Self {
         require::programs(&["conntrack", "iptables", "nice"]);
         let mut site = Site::without_announcers(Server::Lab, NODES.len()).await;
         site.has_net_admin = has_forwarding;
@@ -68,6 +73,8 @@ impl Cluster {
             _monitor_log: monitor_log,
             macs: NODES.map(|node| (node, mac(node))),
             exited_announcer_logs: Vec::new(),
+            events: Vec::new(),
+            evidence,
         };
         cluster.create_services().await;
         for node in &NODES[1..] {
@@ -139,6 +146,7 @@ impl Cluster {
     }
 
     pub(super) async fn apply(&mut self, event: &Event) {
+        self.events.push(format!("{} {event:?}", jiff::Timestamp::now()));
         let earlier_pods = self.state.pods.len();
         self.state.apply(event);
         match *event {
@@ -255,10 +263,37 @@ impl Cluster {
         holders
     }
 
-    pub(super) fn logs(&self) -> String {
-        let running =
-            self.site.announcers.iter().map(|(node, process)| format!("{node}:\n{}", process.output()));
-        self.exited_announcer_logs.iter().cloned().chain(running).collect()
+    /// Saves the rules and the neighbour entries of each node.
+    pub(super) fn save_rules(&self, moment: &str) {
+        for node in NODES.map(node_name) {
+            let list = ["netns", "exec", &node, "sh", "-c", "nft list ruleset 2>&1; ip neigh"];
+            if let Ok(output) = std::process::Command::new("ip").args(list).output() {
+                self.save(&format!("{node}-{moment}.txt"), output.stdout);
+            }
+        }
+    }
+
+    /// Does not panic, because the trial may be panicking already.
+    fn save(&self, name: &str, contents: impl AsRef<[u8]>) {
+        if let Err(error) = std::fs::write(self.evidence.join(name), contents) {
+            println!("cannot save {name}: {error}");
+        }
+    }
+}
+
+/// Saves the evidence at the end of a trial, also if the trial panics.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.save_rules("at-the-end");
+        self.save("events.log", self.events.join("\n"));
+        self.save("client-neighbours.log", self.monitor.output());
+        self.save("exited-announcers.log", self.exited_announcer_logs.concat());
+        for (node, announcer) in &self.site.announcers {
+            self.save(&format!("{node}-announcer.log"), announcer.output());
+        }
+        for (node, proxy) in &self.proxies {
+            self.save(&format!("n{node}-proxy.log"), proxy.output());
+        }
     }
 }
 

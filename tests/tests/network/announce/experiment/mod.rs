@@ -12,6 +12,8 @@
 //! or if a connection is reset without an accepted cause. Accepted causes include the exit of its pod and a lost conntrack entry. It also
 //! fails if the nodes pass on many more packets than the clients sent.
 //!
+//! A script that fails leaves its events, the logs, and the nodes' rules after each event in a directory, which the failure names.
+//!
 //! A long run needs an otherwise idle machine. The ports of the test's switch should go down together, but under heavy load they go down
 //! seconds apart.
 
@@ -22,7 +24,7 @@ mod script;
 mod traffic;
 mod trial;
 
-use std::thread;
+use std::{fs, path::Path, thread};
 
 use parking_lot::Mutex;
 use service_tests::faults::seeds::seeds_in;
@@ -51,32 +53,52 @@ fn assert_no_fault(scripts: &[Script]) {
     let queue = Mutex::new(scripts.iter());
     let next = || queue.lock().next();
     let report = Mutex::new(Report::default());
+    let failed = Mutex::new(Vec::new());
     thread::scope(|scope| {
         for _ in 0..CONCURRENT_SCRIPTS {
             scope.spawn(|| {
                 while let Some(script) = next() {
-                    match run_trials(script) {
+                    let name = format!("announce-{}-{}", script.name.replace(' ', "-"), std::process::id());
+                    let evidence = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+                    let faults = match run_trials(script, &evidence) {
                         [Ok(with_forwarding), Ok(without_forwarding)] => {
-                            report.lock().add(script, &with_forwarding, &without_forwarding);
+                            report.lock().add(script, &with_forwarding, &without_forwarding)
                         }
-                        _ => report.lock().failed.push(format!("{script:?} panicked")),
+                        _ => vec![format!("{} panicked", script.name)],
+                    };
+                    if faults.is_empty() {
+                        fs::remove_dir_all(evidence).unwrap();
+                    } else {
+                        fs::write(
+                            evidence.join("faults.txt"),
+                            format!("{script:#?}\n{}\n", faults.join("\n")),
+                        )
+                        .unwrap();
+                        failed.lock().push(format!(
+                            "{}; the evidence is in {}",
+                            faults[0],
+                            evidence.display()
+                        ));
                     }
                 }
             });
         }
     });
-    let report = report.into_inner();
-    report.print_totals();
-    assert!(report.failed.is_empty(), "faults in {:#?}", report.failed);
+    report.into_inner().print_totals();
+    let failed = failed.into_inner();
+    assert!(failed.is_empty(), "{failed:#?}");
 }
 
-/// Runs a script twice, with and without forwarding. Each run has its own network.
-fn run_trials(script: &Script) -> [thread::Result<Trial>; 2] {
+/// Runs a script twice, with and without forwarding. Each run has its own network, and its own directory in `evidence`.
+fn run_trials(script: &Script, evidence: &Path) -> [thread::Result<Trial>; 2] {
     thread::scope(|scope| {
         let trials = [true, false].map(|has_forwarding| {
             let thread =
                 thread::Builder::new().name(format!("{}, forwarding: {has_forwarding}", script.name));
-            thread.spawn_scoped(scope, move || trial::run(script, has_forwarding)).unwrap()
+            let evidence =
+                evidence.join(if has_forwarding { "with-forwarding" } else { "without-forwarding" });
+            fs::create_dir_all(&evidence).unwrap();
+            thread.spawn_scoped(scope, move || trial::run(script, has_forwarding, evidence)).unwrap()
         });
         trials.map(thread::ScopedJoinHandle::join)
     })

@@ -13,22 +13,25 @@ const MAX_HOPS: u64 = 6;
 
 #[derive(Default)]
 pub(super) struct Report {
-    /// The names of the scripts with a fault.
-    pub(super) failed: Vec<String>,
     /// How often each result occurred: first with forwarding, then without forwarding.
     totals: BTreeMap<String, [usize; 2]>,
 }
 
 impl Report {
-    /// Prints the faults of a script, each with the outcome of the same connection in the other trial.
-    pub(super) fn add(&mut self, script: &Script, with_forwarding: &Trial, without_forwarding: &Trial) {
+    /// Returns the faults of a script, each with the outcome of the same connection in the other trial.
+    pub(super) fn add(
+        &mut self,
+        script: &Script,
+        with_forwarding: &Trial,
+        without_forwarding: &Trial,
+    ) -> Vec<String> {
         println!("{script:?}");
+        let mut faults = Vec::new();
         for (has_forwarding, trial, other) in
             [(true, with_forwarding, without_forwarding), (false, without_forwarding, with_forwarding)]
         {
             let name =
                 format!("{} {} forwarding", script.name, if has_forwarding { "with" } else { "without" });
-            let mut has_fault = false;
             for observation in &trial.observations {
                 let Observation { step, label, holders, .. } = observation;
                 let event = &script.events[*step];
@@ -39,23 +42,20 @@ impl Report {
                         .iter()
                         .rfind(|counterpart| counterpart.label == *label && counterpart.step <= *step);
                     let counterpart = counterpart.unwrap().outcome;
-                    println!(
+                    faults.push(format!(
                         "{name}: {fault} after event {step}, {event:?}; holders {holders:?}; other trial: {counterpart:?}; {label:?}"
-                    );
-                    has_fault = true;
+                    ));
                 }
             }
             for (step, [sent, passed_on]) in trial.packets.iter().enumerate() {
                 if has_forwarding && *passed_on > MAX_HOPS * sent {
-                    println!("{name}: the nodes passed on {passed_on} packets for {sent} after event {step}");
-                    has_fault = true;
+                    faults.push(format!(
+                        "{name}: the nodes passed on {passed_on} packets for {sent} after event {step}"
+                    ));
                 }
             }
-            if has_fault {
-                println!("{}", trial.log);
-                self.failed.push(name);
-            }
         }
+        faults
     }
 
     fn count(&mut self, event: &Event, observation: &Observation, has_forwarding: bool) {

@@ -3,6 +3,7 @@
 //! The holder of a load balancer address is the node that announces it. With forwarding, a new holder passes the packets of established
 //! connections on to the previous holder.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -50,7 +51,6 @@ pub(super) struct Trial {
     pub(super) observations: Vec<Observation>,
     /// For each event, how many packets the clients sent and the nodes passed on.
     pub(super) packets: Vec<[u64; 2]>,
-    pub(super) log: String,
 }
 
 struct TrackedConnection {
@@ -66,20 +66,18 @@ struct TrackedConnection {
 
 /// Runs the script. This moves the calling thread into new namespaces.
 #[tokio::main(flavor = "current_thread")]
-pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
-    let mut cluster = Cluster::start(script, has_forwarding).await;
+pub(super) async fn run(script: &Script, has_forwarding: bool, evidence: PathBuf) -> Trial {
+    let mut cluster = Cluster::start(script, has_forwarding, evidence).await;
     let mut connections = connect_all(&cluster, 0, has_forwarding).await;
     for node in &NODES[1..] {
         cluster.apply(&Event::Uncordon(*node)).await;
     }
     let mut observations = Vec::new();
-    let mut log = Vec::new();
     let mut packets = Vec::new();
     let mut forgotten = Vec::new();
     count_packets();
     for (step, event) in script.events.iter().enumerate() {
         let start = Instant::now();
-        log.push(format!("{} {event:?}", jiff::Timestamp::now()));
         cluster.apply(event).await;
         let mut next = connect_all(&cluster, step + 1, has_forwarding).await;
         // A client closes a forgotten connection only after its pod is gone, when no node may know the connection any more. It repeats
@@ -114,13 +112,13 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
             }
         }
         packets.push(counted_packets());
+        cluster.save_rules(&format!("after-event-{step}"));
         connections = next;
     }
-    log.push(cluster.logs());
     // Take the ports down to free their neighbour entries. The namespaces last as long as the test process, and their neighbour entries
     // count against a machine-wide limit.
     set_switch_ports("down");
-    Trial { observations, packets, log: log.join("\n") }
+    Trial { observations, packets }
 }
 
 /// Opens a connection of each kind.

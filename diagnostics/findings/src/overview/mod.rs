@@ -1,0 +1,70 @@
+//! Every range, pool and used value of a cluster, for the web UI to draw.
+//!
+//! The module only arranges results. The counts and violations are those of `ranges`, and the bands and states are those of `explain`.
+
+mod count;
+mod pools;
+mod ranges;
+mod values;
+
+use serde::Serialize;
+use service_allocators::NodePortRange;
+use service_allocators::ranges::ReportOptions;
+
+use crate::explain::Snapshot;
+use crate::explain::kind::Kind;
+use crate::ranges::Input;
+use crate::ranges::report::FullReport;
+
+/// The ranges, pools and values of a cluster.
+#[derive(Debug, Serialize)]
+pub struct Overview {
+    ranges: Vec<ranges::Range>,
+    pools: Vec<pools::Pool>,
+    /// The values that are in use or withheld, in ascending order.
+    values: Vec<values::Entry>,
+    /// The assumptions of the report, and what it could not check.
+    notes: Vec<String>,
+}
+
+impl Overview {
+    /// Builds the overview at `now`, in seconds since 1970. `node_ports` is the API server's range.
+    #[must_use]
+    pub fn of(input: Input, node_ports: NodePortRange, now: i64) -> Self {
+        let report = FullReport::of(
+            &input,
+            &ReportOptions { node_ports, shown: usize::MAX, ..ReportOptions::default() },
+            now,
+        );
+        let Input { objects, node_ports: port_objects, pools, namespaces, .. } = input;
+
+        let mut snapshot = Snapshot::default();
+        for kind in [Kind::Service, Kind::ServiceCidr] {
+            snapshot.mark_known(kind);
+        }
+        (snapshot.cidrs, snapshot.port_ranges, snapshot.pools) =
+            (objects.cidrs, objects.port_ranges, objects.pools);
+        (snapshot.related.node_ports, snapshot.related.pools, snapshot.now) = (Some(node_ports), pools, now);
+        // The ranges are described before anything is allocated, so that no description names the holder of a value.
+        let ranges = ranges::all(&snapshot, &report);
+
+        for namespace in namespaces {
+            let (name, labels) = (namespace.metadata.name, namespace.metadata.labels);
+            snapshot.related.namespace_labels.insert(name.unwrap_or_default(), labels.unwrap_or_default());
+        }
+        for service in objects.services {
+            let (namespace, name) = (service.metadata.namespace.clone(), service.metadata.name.clone());
+            snapshot.services.insert((namespace.unwrap_or_default(), name.unwrap_or_default()), service);
+        }
+        let addresses = objects.addresses.into_iter().flatten();
+        snapshot.addresses.extend(
+            addresses.filter_map(|object| Some((object.metadata.name.as_ref()?.parse().ok()?, object))),
+        );
+        snapshot.node_ports.extend(
+            port_objects.into_iter().filter_map(|object| Some((object.metadata.name.clone()?, object))),
+        );
+
+        let values = values::all(&snapshot, &report);
+        Self { ranges, pools: pools::all(&snapshot, &report), values, notes: report.ranges.notes }
+    }
+}

@@ -1,0 +1,248 @@
+//! Builds the history for the browser, without I/O: one Service's timeline and last log lines, or the outages of all Services, each with
+//! the reasons why it may be incomplete. The source is the in-memory buffer of this process's recent log lines.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use service_controller::report::format::WITHOUT_NODES;
+use service_history::captured::CapturedLine;
+use service_history::timeline::{
+    Builder, Class, Millis, OutageList, OutageLog, OutageSummary, Period, Timeline,
+};
+
+use crate::reconciles::Excerpt;
+
+/// A timeline with more endpoints than this merges several endpoints into one row.
+const MAX_ROWS: usize = 16;
+/// The number of log lines that are shown until the viewer selects a change on the timeline.
+const RECENT_LINES: usize = 10;
+
+/// The number of rows in the list of outages, unless the viewer requests all.
+const OUTAGE_ROWS: usize = 5;
+
+/// The part of a timeline that a viewer has zoomed to.
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+pub(crate) struct Window {
+    pub(crate) start: Option<Millis>,
+    pub(crate) end: Option<Millis>,
+    /// Selects the latest group of changes. The lists of outages and of kept endpoints stay complete.
+    #[serde(default)]
+    latest: bool,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct History {
+    /// `None` if the buffer has no line about the Service.
+    timeline: Option<Timeline>,
+    /// Whether the timeline shows only a part of the history.
+    is_zoomed: bool,
+    /// The Service's last lines, oldest first.
+    recent: Vec<CapturedLine>,
+    /// Lines that are older than this time have been dropped from the buffer.
+    dropped_before: Option<Millis>,
+    /// The replica that leads, if this process is on standby.
+    leader: Option<String>,
+    now: Millis,
+}
+
+/// Builds the history of a Service from an excerpt of the buffer.
+pub(crate) fn of_service(
+    namespace: &str,
+    name: &str,
+    excerpt: &Excerpt,
+    window: Window,
+    now: Millis,
+) -> History {
+    let lines: Vec<CapturedLine> = excerpt.decoded().collect();
+    let mut builder = Builder::new(namespace, name);
+    for line in &lines {
+        line.read(|line| builder.push(line));
+    }
+    let whole = (!builder.is_empty()).then(|| builder.build(Some(now)).between(excerpt.dropped_before, None));
+    let period = |timeline: &Timeline| (timeline.start, timeline.end);
+    let whole_period = whole.as_ref().map(period);
+    let zoom = |whole: Timeline| {
+        if window.latest { whole.latest_changes() } else { whole.between(window.start, window.end) }
+    };
+    let timeline = whole.map(|whole| zoom(whole).grouped(MAX_ROWS));
+    let is_zoomed = timeline.as_ref().map(period) != whole_period;
+
+    let leader = other_leader(&lines);
+    let hidden: BTreeSet<u64> = lines.iter().flat_map(|line| &line.hides).copied().collect();
+    let is_shown =
+        |line: &CapturedLine| line.fields.contains_key("service") && !hidden.contains(&line.number);
+    let mut recent: Vec<CapturedLine> = lines.into_iter().rev().filter(is_shown).take(RECENT_LINES).collect();
+    recent.reverse();
+    History { timeline, is_zoomed, recent, dropped_before: excerpt.dropped_before, leader, now }
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Outages {
+    #[serde(flatten)]
+    list: OutageList,
+    /// The number of rows that are left out, and the number of their Services that are still down or deleted.
+    more: usize,
+    more_open: usize,
+    /// The start of the period that the buffer covers, or `None` if it has no line about slices.
+    since: Option<Millis>,
+    gaps: Vec<Period>,
+    /// When the watches stopped, if they have not resumed.
+    stopped_at: Option<Millis>,
+    /// Whether shadow mode has started without access to Nodes.
+    lacks_nodes: bool,
+    dropped_before: Option<Millis>,
+}
+
+/// Lists the outages of all Services. Those that are still down come first.
+pub(crate) fn outages(excerpt: &Excerpt, has_all_rows: bool, now: Millis) -> Outages {
+    let mut log = OutageLog::with_suspicions();
+    let mut summary = OutageSummary::default();
+    let mut lacks_nodes = false;
+    for line in excerpt.decoded() {
+        lacks_nodes |= line.fields.contains_key(WITHOUT_NODES);
+        for outage in line.read(|line| log.push(line)) {
+            summary.add(&outage);
+        }
+    }
+    let (open, coverage) = log.finish(Some(now));
+    for outage in &open {
+        summary.add(outage);
+    }
+    let mut list = summary.finish();
+    list.rows.sort_by_key(|row| (!row.is_open, row.open_services.is_empty() || row.class == Class::Deleted));
+    let omitted =
+        list.rows.split_off(if has_all_rows { list.rows.len() } else { list.rows.len().min(OUTAGE_ROWS) });
+    let since = coverage.period.filter(|_| coverage.has_slices).map(|period| period.start);
+    let stopped_at = coverage.period.filter(|_| coverage.is_interrupted).map(|period| period.end);
+    Outages {
+        list,
+        more: omitted.len(),
+        more_open: omitted.iter().map(|row| row.open_services.len()).sum(),
+        since,
+        gaps: coverage.gaps,
+        stopped_at,
+        lacks_nodes,
+        dropped_before: excerpt.dropped_before,
+    }
+}
+
+/// Returns the leader if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it
+/// takes over.
+fn other_leader(lines: &[CapturedLine]) -> Option<String> {
+    let since_takeover = lines.iter().rev().take_while(|line| !line.fields.contains_key("identity"));
+    since_takeover.filter_map(|line| line.fields.get("leader")?.as_str()).map(str::to_owned).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use service_controller::report::format::{INTERRUPTED, WATCHING};
+
+    use super::*;
+    use crate::Reconciles;
+
+    fn record(buffer: &Reconciles, at: Millis, fields: Value) {
+        buffer.record(at, "INFO", serde_json::from_value(fields).unwrap());
+    }
+
+    fn allocation(service: &str) -> Value {
+        json!({"namespace": "demo", "service": service, "objects": "ipaddresses/10.96.0.5",
+            "message": "allocated clusterIP 10.96.0.5"})
+    }
+
+    fn history(buffer: &Reconciles) -> Value {
+        let excerpt = buffer.excerpt("demo", "web");
+        serde_json::to_value(of_service("demo", "web", &excerpt, Window::default(), 9000)).unwrap()
+    }
+
+    #[test]
+    fn history_has_only_the_lines_of_its_service() {
+        let buffer = Reconciles::default();
+        record(&buffer, 1000, allocation("web-lb"));
+        assert_eq!(history(&buffer)["timeline"], Value::Null);
+        record(&buffer, 2000, allocation("web"));
+        let history = history(&buffer);
+        let changes = history["timeline"]["changes"].as_array().unwrap();
+        assert_eq!(changes.len(), 1);
+        assert_eq!((&changes[0]["kind"], &changes[0]["lines"]), (&json!("allocation"), &json!([2])));
+        assert_eq!((&history["recent"][0]["n"], &history["droppedBefore"]), (&json!(2), &Value::Null));
+    }
+
+    #[rstest::rstest]
+    #[case::another_service_is_busy(|_| "other".to_owned(), Some(1000), None)]
+    #[case::this_service_is_busy(|_| "web".to_owned(), Some(2000), Some(1000))]
+    #[case::too_many_services(|number| format!("other-{number}"), None, Some(1000))]
+    fn the_busiest_service_loses_its_history_first(
+        #[case] service: fn(usize) -> String,
+        #[case] start: Option<Millis>,
+        #[case] dropped_before: Option<Millis>,
+    ) {
+        let buffer = Reconciles::default();
+        record(&buffer, 1000, allocation("web"));
+        for number in 0..crate::reconciles::MAX_LINES {
+            record(&buffer, 2000, allocation(&service(number)));
+        }
+        let history = history(&buffer);
+        assert_eq!(
+            (history["timeline"]["start"].as_i64(), history["droppedBefore"].as_i64()),
+            (start, dropped_before)
+        );
+    }
+
+    #[test]
+    fn recent_lines_omit_only_the_writes_of_endpoints_that_repeat_a_write_of_slices() {
+        let buffer = Reconciles::default();
+        for (at, kind, event) in [
+            (1000, "endpoints", "pod"),
+            (1001, "endpointslice", "pod"),
+            (1002, "endpoints", "pod"),
+            (1003, "endpoints", "endpoints"),
+            (8000, "endpoints", "pod"),
+        ] {
+            let controller = format!("{kind}-controller");
+            record(
+                &buffer,
+                at,
+                json!({"namespace": "demo", "service": "web", "controller": controller, "event": event, "writes": 1}),
+            );
+        }
+        let history = history(&buffer);
+        let times: Vec<_> =
+            history["recent"].as_array().unwrap().iter().map(|line| line["at"].clone()).collect();
+        assert_eq!(times, [1001, 1003, 8000]);
+    }
+
+    #[test]
+    fn the_latest_group_of_changes_fills_the_picture() {
+        let buffer = Reconciles::default();
+        for at in [1000, 200_000, 210_000] {
+            record(&buffer, at, allocation("web"));
+        }
+        let window = Window { latest: true, ..Window::default() };
+        let history = of_service("demo", "web", &buffer.excerpt("demo", "web"), window, 900_000);
+        let timeline = history.timeline.unwrap();
+        assert_eq!((timeline.start, timeline.end, history.is_zoomed), (198_000, 230_000, true));
+    }
+
+    #[test]
+    fn the_outages_say_when_the_watches_stopped_until_they_resume() {
+        let buffer = Reconciles::default();
+        for (at, message, stopped_at) in
+            [(1000, WATCHING, None), (5000, INTERRUPTED, Some(5000)), (8000, WATCHING, None)]
+        {
+            record(&buffer, at, json!({"controller": "endpointslice-controller", "message": message}));
+            assert_eq!(outages(&buffer.all(), false, 9000).stopped_at, stopped_at);
+        }
+    }
+
+    #[test]
+    fn history_names_the_leader_until_this_process_takes_over() {
+        let buffer = Reconciles::default();
+        record(&buffer, 1000, json!({"lease": "l", "leader": "replica-1", "message": "standing by"}));
+        assert_eq!(history(&buffer)["leader"], "replica-1");
+        record(&buffer, 2000, json!({"lease": "l", "identity": "replica-2", "message": "leading"}));
+        assert_eq!(history(&buffer)["leader"], Value::Null);
+    }
+}

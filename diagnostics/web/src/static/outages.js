@@ -1,0 +1,91 @@
+// @ts-check
+// The rows of `logs --outages`, which the server computes from this process's recent log lines.
+
+import { count, h, number, redraw, remember, throttled } from "./dom.js";
+import { serviceLink } from "./explain.js";
+import { describeTime } from "./lines.js";
+import { fetchJson, store } from "./store.js";
+
+/** @typedef {{ class: string, since: number, services: string[], times: number, total: string, isOpen: boolean, cause: string }} Row */
+/** @typedef {{ headline?: string, rows: Row[], more: number, moreOpen: number, lacksNodes: boolean, since?: number, gaps: unknown[], stoppedAt?: number, droppedBefore?: number }} Outages */
+
+const MAX_NAMES = 3;
+/** The shortest and the longest pause between requests, in milliseconds. Open outages grow without a new line. */
+const MIN_REFRESH = 1000;
+const MAX_REFRESH = 10000;
+
+/** Says what the list covers. @param {Outages} outages */
+function noteOf({ headline, moreOpen, lacksNodes, since, gaps, stoppedAt, droppedBefore }) {
+  if (!since) return "This process has no log line about EndpointSlices, so outages are unknown.";
+  const sentences = [
+    stoppedAt && `The watches stopped at ${describeTime(stoppedAt)} and have not resumed.`,
+    headline ?? "The log of this process shows no Service without a ready endpoint, and looks for nothing else.",
+    gaps.length > 0 && `The log has ${count(gaps.length, "gap")}.`,
+    droppedBefore && `Some from before ${describeTime(droppedBefore)} may be missing.`,
+    lacksNodes && "This process started without access to Nodes, so it could not see their failures.",
+    moreOpen > 0 && `Still down or deleted, and not listed: ${count(moreOpen, "Service")}.`,
+  ];
+  return sentences.filter(Boolean).join(" ");
+}
+
+/** @param {Row} row */
+function rowItem({ class: kind, since, services, times, total, isOpen, cause }) {
+  const links = services.map((service, index) => [index > 0 && index !== MAX_NAMES && ", ", serviceLink(service)]);
+  const rest = links.splice(MAX_NAMES);
+  const others = rest.length > 0 && h("details", null, h("summary", null, `and ${number(rest.length)} more`), rest);
+  const cells = [
+    h("span", { class: "mono" }, describeTime(since)),
+    h("div", null, links, others),
+    h("span", null, times > 1 && `${number(times)} times, `, total),
+    h("span", null, cause),
+  ];
+  return h("li", { class: `class-${kind}${isOpen ? " open" : ""}` }, cells);
+}
+
+export class OutagesCard {
+  #timer = 0;
+  #isDestroyed = false;
+  #showsAll = Boolean(history.state?.showsAllOutages);
+
+  constructor() {
+    this.title = h("h2", null, "Outages");
+    this.note = h("p", { class: "muted timeline-note" });
+    this.rows = h("ul", { class: "outage-rows" });
+    const head = h("div", { class: "head" }, this.title, this.note);
+    this.toggle = h("button", { type: "button", class: "more", hidden: true, onclick: () => this.#toggleRows() });
+    /** @type {HTMLElement} */
+    this.element = h("section", { class: "card", "aria-label": "Outages" }, head, this.rows, this.toggle);
+    this.update = throttled(MIN_REFRESH, () => this.#load());
+  }
+
+  destroy() {
+    this.#isDestroyed = true;
+    clearTimeout(this.#timer);
+  }
+
+  #toggleRows() {
+    this.#showsAll = !this.#showsAll;
+    remember({ showsAllOutages: this.#showsAll });
+    this.update();
+  }
+
+  async #load() {
+    if (this.#isDestroyed) return;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(this.update, MAX_REFRESH);
+    if (store.isStale) this.note.textContent ||= "The outages cannot be loaded while the data is stale.";
+    if (document.hidden || store.isStale) return;
+    const outages = await fetchJson(`outages?all=${this.#showsAll}`).catch((error) => error);
+    if (store.isStale) return;
+    if (outages instanceof Error) {
+      this.note.textContent = `The outages cannot be loaded: ${outages.message}`;
+      return;
+    }
+    this.title.textContent = outages.since ? `Outages since ${describeTime(outages.since)} UTC` : "Outages";
+    this.note.textContent = noteOf(outages);
+    this.note.classList.toggle("stopped", Boolean(outages.stoppedAt));
+    redraw(this.rows, outages.rows.map(rowItem));
+    this.toggle.hidden = outages.more === 0 && !this.#showsAll;
+    this.toggle.textContent = this.#showsAll ? "Show fewer rows" : `Show ${count(outages.more, "more row")}`;
+  }
+}
