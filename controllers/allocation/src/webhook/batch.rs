@@ -18,7 +18,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
-use service_allocators::pools::{Share, required_pool};
+use service_allocators::pools::{Kind, Share, required_pool};
 use service_client::error::with_causes;
 use service_client::objects::Stored;
 use service_client::status::request_error_of;
@@ -154,7 +154,12 @@ impl Batcher {
                 to_retry.push((job, reply));
             } else {
                 if self.is_isolated && attempt.claim.is_some() && !job.is_superseded {
-                    attempt.decision.is_unclaimed = true;
+                    let adds_address = attempt.decision.chosen.iter().any(|value| value.kind() != Kind::Port);
+                    if adds_address && job.change.old.is_some() && !job.change.is_system {
+                        // The update fails without its values. A claim would withhold them, and could later look like a leak.
+                        attempt.decision.is_unclaimed = true;
+                        attempt.claim = None;
+                    }
                     attempt.decision.warnings.push(format!(
                         "{CLAIM_NOT_WRITTEN} to the Lease {}, so another replica may choose the same values; the webhook's log \
                          names the cause",

@@ -10,7 +10,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use kube::{Api, Client};
 use service_allocators::ServiceKey;
-use service_allocators::pools::Kind;
 use service_api::names::dns_label;
 use service_client::objects::Stored;
 use tokio::sync::{mpsc, oneshot};
@@ -95,8 +94,7 @@ impl Replica {
             (Some(decision), _) => decision,
             (None, Subject::Change(change)) => {
                 let mut decision = self.decide_unless_stale(stage, change, deadline).await?;
-                let adds_address = decision.chosen.iter().any(|value| value.kind() != Kind::Port);
-                if decision.is_unclaimed && adds_address && change.old.is_some() && !change.is_system {
+                if decision.is_unclaimed {
                     return Err(ReviewError::Unclaimed);
                 }
                 if stage == Stage::Mutate {

@@ -143,6 +143,9 @@ async fn a_create_warns_and_an_update_gets_no_address_while_the_lease_cannot_be_
     let update = json!({"spec": {"type": "ClusterIP"}});
     let (code, status) = client.call("PATCH", WEB, &update).await.unwrap();
     assert!(code == 500 && status.to_string().contains("failed calling webhook"), "{status}");
+    // The failed update has not leaked an address, although another write follows it. So one of the two remains for it.
+    annotate(client, WEB, "error", "the update failed").await;
+    cluster.create("gold", "other", &json!({})).await;
 
     binding["metadata"] = json!({"name": "service-webhook"});
     call_ok(client, "POST", BINDINGS, &binding).await;

@@ -72,7 +72,7 @@ pub(super) struct Decision {
     pub(super) exhausted: Vec<String>,
     /// Whether the cache showed a pool as exhausted, but reads from the API server could not confirm that.
     pub(super) is_unconfirmed: bool,
-    /// Whether the claim could not be written to the Lease.
+    /// Whether the request must fail, because it is an update whose claim of an address could not be written to the Lease.
     pub(super) is_unclaimed: bool,
     pub(super) reasons: Vec<Reason>,
     pub(super) descriptions: Vec<ChosenValue>,
