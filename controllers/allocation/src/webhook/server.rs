@@ -121,6 +121,23 @@ fn respond(result: Result<Vec<u8>, ReviewError>) -> Response {
     match result {
         Ok(body) => ([(header::CONTENT_TYPE, "application/json")], body).into_response(),
         Err(ReviewError::Malformed(error)) => (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
-        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
+        // kube-apiserver shows its client the body of a 500, but not that of a 503. It also reuses a connection until that is closed, so
+        // it would keep calling this replica although another one may work.
+        Err(error) => {
+            (StatusCode::INTERNAL_SERVER_ERROR, [(header::CONNECTION, "close")], format!("{error}\n"))
+                .into_response()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_is_down_returns_a_500_and_closes_the_connection() {
+        let response = respond(Err(ReviewError::Stale("servicepools")));
+        assert_eq!(response.status(), StatusCode::INTERNAL_SERVER_ERROR);
+        assert_eq!(response.headers()[header::CONNECTION], "close");
     }
 }

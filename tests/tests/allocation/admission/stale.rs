@@ -25,7 +25,7 @@ async fn the_failure_policy_decides_while_the_cache_of_pools_is_stale() {
     cluster.create_team_pool("late", json!({"nodePorts": [span(31010, 31017)], "exclusive": true})).await;
 
     // The cache would admit the first request and reject the second, and both would be wrong.
-    cluster.assert_rejects("default", "web", &node_port(31013), "failed calling webhook").await;
+    cluster.assert_rejects("default", "web", &node_port(31013), "its cache of servicepools is stale").await;
     cluster.assert_rejects("default", "web", &node_port(31003), "failed calling webhook").await;
     cluster.configure(&json!({"failurePolicy": "Ignore"})).await;
     eventually("the failure policy", async || {
