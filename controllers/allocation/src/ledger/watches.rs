@@ -225,7 +225,12 @@ impl SharedState {
         Box::new(move |watches| {
             let report = WatchReport::new(K::KIND.resource(), &shared.metrics, &shared.failures);
             report.add_reader("the ledger");
-            let observer = Arc::new(LedgerWatch { shared: Arc::clone(&shared), report });
+            let observer = Arc::new(LedgerWatch {
+                shared: Arc::clone(&shared),
+                report,
+                cached: handlers.cached,
+                remove: handlers.remove,
+            });
             let guard = shared.metrics.health().guard(K::KIND, observer);
             let mut list = None;
             watches
@@ -314,6 +319,8 @@ impl SharedState {
 struct LedgerWatch {
     shared: Arc<SharedState>,
     report: WatchReport,
+    cached: fn(&LedgerCache) -> HashMap<ObjectKey, u64>,
+    remove: fn(&mut LedgerCache, &ObjectKey, Option<u64>),
 }
 
 impl Observer for LedgerWatch {
@@ -339,7 +346,15 @@ impl Observer for LedgerWatch {
     fn on_failure(&self, kind: ObjectKind, error: &WatchError, retry_delay: Duration) {
         self.report.on_failure(kind, error, retry_delay);
         let is_served = !error.is_not_served(kind);
-        self.shared.ledger.with(|cache| cache.kinds.set_stale(kind.resource(), is_served));
+        self.shared.ledger.with(|cache| {
+            cache.kinds.set_stale(kind.resource(), is_served);
+            if !is_served {
+                // Deleting a CRD deletes its objects, and a watch that was failing has missed that.
+                for name in (self.cached)(cache).keys() {
+                    (self.remove)(cache, name, None);
+                }
+            }
+        });
         if !is_served {
             self.shared.finish_list(kind, |cache, kind| cache.kinds.mark_not_served(kind));
         }

@@ -41,3 +41,30 @@ async fn the_failure_policy_decides_while_the_cache_of_pools_is_stale() {
     call_ok(client, "POST", BINDINGS, &binding).await;
     cluster.wait_until_synced().await;
 }
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn a_pool_is_forgotten_if_its_crd_was_deleted_while_the_watch_was_failing() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
+    let client = &cluster.server.client;
+    cluster.create_team_pool("gold", json!({"nodePorts": [span(31000, 31007)], "exclusive": true})).await;
+    cluster.wait_until_synced().await;
+
+    let mut binding = call_ok(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
+    remove(client, &format!("{BINDINGS}/service-webhook")).await;
+    call_ok(client, "PATCH", POOL_CRD, &json!({"spec": {"names": {"shortNames": ["renamed"]}}})).await;
+    let logged = |text: &str| cluster.replicas.lock()[0].output().contains(text).then_some(());
+    eventually("the failure of the watch", async || logged("missing RBAC permission")).await;
+    remove(client, POOL_CRD).await;
+    eventually("the deletion of the CRD", async || {
+        (send(client, "GET", &format!("{OWN}/servicepools"), &Value::Null).await.code == 404).then_some(())
+    })
+    .await;
+
+    binding["metadata"] = json!({"name": "service-webhook"});
+    call_ok(client, "POST", BINDINGS, &binding).await;
+    eventually("the pool's port", async || {
+        (cluster.post("default", "web", &node_port(31003)).await.code == 201).then_some(())
+    })
+    .await;
+}
