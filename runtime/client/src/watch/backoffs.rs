@@ -15,6 +15,10 @@ const MAX_UNREACHABLE_BACKOFF: Duration = Duration::from_secs(3);
 const MAX_REOPEN_BACKOFF: Duration = Duration::from_secs(6);
 /// Longest backoff before a list, which is expensive.
 pub(super) const MAX_RELIST_BACKOFF: Duration = Duration::from_secs(30);
+/// Longest backoff while kube-apiserver says that it is stopping or starting.
+const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(1);
+/// How it says so. Its `Retry-After` is then a constant, and does not indicate load.
+const RESTART_MESSAGES: [&str; 2] = ["apiserver is shutting down", "before all known HTTP paths"];
 /// How often to check whether a missing CRD was installed.
 const MISSING_CRD_INTERVAL: Duration = Duration::from_secs(5);
 /// How often to check whether an upgrade added a built-in kind. Every node's proxy does this.
@@ -73,6 +77,13 @@ impl Backoffs {
             WatchError::Request(error @ RequestError::Unreachable(_)) => {
                 self.unreachable.after_at_most(error, MAX_UNREACHABLE_BACKOFF)
             }
+            // The webhook is down while it cannot watch our kinds, and a `Retry-After` of 5 s outlasts its wait for them.
+            WatchError::Request(RequestError::Busy { message, .. })
+                if kind.group() == service_api::crds::GROUP
+                    && RESTART_MESSAGES.iter().any(|text| message.contains(text)) =>
+            {
+                self.rejected.next_delay(MAX_RESTART_BACKOFF)
+            }
             WatchError::Request(error @ RequestError::Rejected { code: 401 | 403, .. }) => {
                 self.rejected.after_at_most(error, MAX_REOPEN_BACKOFF)
             }
@@ -108,5 +119,28 @@ impl ErrorEvents {
         }
         (!std::mem::take(&mut self.has_advanced) && is_repeated)
             .then(|| self.lists.next_delay(MAX_RELIST_BACKOFF))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use service_api::crds::ServicePool;
+
+    use super::*;
+    use crate::objects::Watched as _;
+
+    #[test]
+    fn pools_are_watched_again_soon_after_a_restart_but_not_during_overload() {
+        let wait = |message: &str| {
+            let busy =
+                RequestError::Busy { message: message.to_owned(), after: Some(Duration::from_secs(5)) };
+            Backoffs::default().after(ServicePool::KIND, &busy.into(), false)
+        };
+        assert!(wait("The apiserver is shutting down, please try again later.") < MAX_RESTART_BACKOFF);
+        assert!(
+            wait("the request has been made before all known HTTP paths have been installed")
+                < MAX_RESTART_BACKOFF
+        );
+        assert!(wait("Too many requests, please try again later.") >= Duration::from_secs(5));
     }
 }
