@@ -23,8 +23,8 @@ use super::review::{Change, Malformed, Subject};
 use super::{Request, Stage, Webhook, duplicate, holders};
 use crate::ledger::version_of;
 
-/// The kinds of object that define which values a Service may not use.
-const KINDS_WITH_RULES: [&str; 2] = ["nodeportranges", "servicepools"];
+/// The kinds of object that define which values a Service may not use. kube-apiserver does not know the NodePorts that users create.
+const KINDS_WITH_RULES: [&str; 3] = ["nodeportranges", "nodeports", "servicepools"];
 
 /// Why a review gets no response. The API server then applies the `failurePolicy`.
 #[derive(Debug, thiserror::Error)]

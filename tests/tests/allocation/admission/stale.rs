@@ -8,6 +8,21 @@ const POOL_CRD: &str =
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn the_webhook_is_down_while_its_cache_of_node_ports_is_stale() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
+    let client = &cluster.server.client;
+    cluster.wait_until_synced().await;
+    remove(client, &format!("{BINDINGS}/service-webhook")).await;
+    let crd = POOL_CRD.replace("servicepools", "nodeports");
+    call_ok(client, "PATCH", &crd, &json!({"spec": {"names": {"shortNames": ["renamed"]}}})).await;
+    let logged = |text: &str| cluster.replicas.lock()[0].output().contains(text).then_some(());
+    eventually("the failure of the watch", async || logged("missing RBAC permission")).await;
+
+    cluster.assert_rejects("default", "web", &node_port(31003), "failed calling webhook").await;
+}
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn the_failure_policy_decides_while_the_cache_of_pools_is_stale() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     let client = &cluster.server.client;
