@@ -68,12 +68,14 @@ impl Found {
         let workload: Value = serde_json::from_slice(json).ok()?;
         // Another program's Deployment may have the same name.
         words(&workload["spec"]["template"]).find(|word| *word == DEPLOYMENTS[position].1)?;
+        // `npm run` passes that test too. Outside the default namespace, only the setting itself shows that the program is ours.
+        let range = if namespace == "kube-system" {
+            node_port_range(&workload)?
+        } else {
+            flag_of(&workload["spec"]["template"], "service-node-port-range", "")?.parse().ok()?
+        };
         let deployment = if dns_label(&namespace).is_empty() { format!("{namespace}/{name}") } else { name };
-        Some(Self {
-            rank: (namespace != "kube-system", position),
-            range: node_port_range(&workload)?,
-            deployment,
-        })
+        Some(Self { rank: (namespace != "kube-system", position), range, deployment })
     }
 }
 

@@ -145,6 +145,12 @@ async fn ranges_reports_a_cluster_that_moves_to_a_new_range() {
         "{assumed}"
     );
 
+    let other_program =
+        json!({"template": {"spec": {"containers": [{"name": "c", "args": ["npm", "run", "start"]}]}}});
+    objects.push(stored("apps/v1", "Deployment", "bank", "service-ledger", other_program));
+    let text = run(&objects, &["ranges"]).await;
+    assert!(text.contains("range is 20000-32767"), "{text}");
+
     let template = json!({"template": {"spec": {"containers": [container]}}});
     objects.push(stored("apps/v1", "Deployment", "kube-system", "service-ledger", template));
     let users = "12 of 14 IPv4 addresses are used. Largest users: shop (10), bank (2).";
