@@ -63,7 +63,7 @@ webhook:
   replicas: 2
   # While the webhook is down, reject requests that allocate, except in kube-system and its own namespace. With false, they miss their pools.
   strict: true
-  # Do not set this. Its absence shows that `helm upgrade --reuse-values` has kept the defaults of a release before 0.11.0.
+  # `helm upgrade --reuse-values` from a release before 0.11.0 lacks this, and then accepts `strict: false` only if you set this too.
   strictByDefault: true
   # The API server must be able to reach this port of the pods.
   # port: 9443

@@ -142,7 +142,9 @@ fn the_chart_renders_with_the_defaults_of_the_last_release(
     );
     let error = sh(&render).unwrap_err();
     assert!(error.contains("--reuse-values has kept webhook.strict=false"), "{error}");
-    for decision in ["webhook.strict=true", "webhook.enabled=false"] {
+    for decision in
+        ["webhook.strict=true", "webhook.enabled=false", "webhook.strict=false,webhook.strictByDefault=true"]
+    {
         let yaml = sh(&format!("{render},{decision}")).unwrap();
         assert_eq!(objects(&yaml), template(&format!("{flags},{decision}")).unwrap());
     }

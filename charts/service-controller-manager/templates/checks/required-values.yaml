@@ -10,6 +10,6 @@
 {{- end }}
 {{- /* A template cannot tell a reused default from a value that the user has set. */}}
 {{- if and .Values.webhook.enabled (eq (toString .Values.webhook.strict) "false") (not .Values.webhook.strictByDefault) }}
-{{- $missing = append $missing "--reuse-values has kept webhook.strict=false, the default before 0.11.0, with which Services miss their pools while the webhook is down. Add --set webhook.strict=true to reject them instead, or --set webhook.enabled=false if you use no ServicePools, NodePortRanges or NodePorts of your own. To keep failing open, replace --reuse-values with --reset-then-reuse-values, and set webhook.strict=false." }}
+{{- $missing = append $missing "--reuse-values has kept webhook.strict=false, the default before 0.11.0, with which Services miss their pools while the webhook is down. Add --set webhook.strict=true to reject them instead, or --set webhook.enabled=false if you use no ServicePools, NodePortRanges or NodePorts of your own. To keep failing open, add --set webhook.strictByDefault=true, which confirms that you know the new default." }}
 {{- end }}
 {{- with $missing }}{{ fail (join "\n" .) }}{{ end }}
