@@ -365,6 +365,24 @@ async fn only_an_automatic_address_that_never_worked_is_replaced_after_a_conflic
 }
 
 #[tokio::test]
+async fn a_conflicting_address_of_a_full_pool_is_replaced_from_a_new_pool() {
+    let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
+    add_pool(&server, "first", json!({"addresses": ["192.0.2.1"]})).await;
+    let controller = start(server, &[]).await;
+    let server = &controller.server;
+    create(server, "web", json!({})).await;
+    until_summary(server, "web", "192.0.2.1 Assigned").await;
+    set_announced_condition(server, "web", "AddressConflict").await;
+    // Services share one watch, so the controller has seen the conflict once it reports on a later Service.
+    create(server, "later", json!({"loadBalancerIP": "192.0.2.99"})).await;
+    until_summary(server, "later", "OutsideOfPools").await;
+
+    add_pool(server, "second", json!({"addresses": ["192.0.2.2"]})).await;
+    until_summary(server, "web", "192.0.2.2 Assigned").await;
+    controller.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_requested_address_replaces_foreign_addresses_and_a_hostname_does_not_block_updates() {
     let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.3"], "coolDownSeconds": 600})).await;

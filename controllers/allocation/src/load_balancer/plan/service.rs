@@ -110,10 +110,13 @@ pub(crate) fn decide(
 
     let remembered = if stored.is_empty() || takes_over { &ownership.addresses } else { &stored };
     let mut current = ownership.pending.as_ref().unwrap_or(remembered).clone();
+    let mut awaits_replacement = false;
     if let Some(conflicting) = ownership.address_to_replace(service, now_seconds)
         && let Some(address) = current.iter_mut().find(|address| **address == conflicting)
     {
-        *address = allocator.replacement(service, conflicting, namespace, now_seconds).unwrap_or(conflicting);
+        let replacement = allocator.replacement(service, conflicting, namespace, now_seconds);
+        awaits_replacement = replacement.is_none();
+        *address = replacement.unwrap_or(conflicting);
     }
     let assignment = allocator.plan(service, &current, namespace, now_seconds);
     let addresses = assignment.addresses;
@@ -172,9 +175,10 @@ pub(crate) fn decide(
     {
         reset_announcement(patch, service, &addresses, now);
     }
-    let expiry = allocator.next_expiry(now_seconds).filter(|_| assignment.is_waiting);
+    let is_waiting = assignment.is_waiting || awaits_replacement;
+    let expiry = allocator.next_expiry(now_seconds).filter(|_| is_waiting);
     let recheck_at = expiry.into_iter().chain(rival.map(super::ownership::Rival::reported_until)).min();
-    Decision { addresses: Some(addresses), is_waiting: assignment.is_waiting, recheck_at, ..decision }
+    Decision { addresses: Some(addresses), is_waiting, recheck_at, ..decision }
 }
 
 /// Returns a warning if another Service lists one of this Service's addresses in `spec.externalIPs`.
