@@ -82,6 +82,20 @@ fn try_add_pool_adds_only_a_pool_of_unused_addresses(#[case] spec: Json, #[case]
     assert_eq!(assign(&mut allocator, "second", &json!({})), if is_added { "10.0.2.2" } else { "10.0.1.1" });
 }
 
+#[test]
+fn a_recreated_service_gets_its_address_from_an_added_pool_that_takes_precedence() {
+    let pool = |name: &str, address: &str, priority: i32| {
+        let spec = json!({"addresses": [address], "priority": priority, "coolDownSeconds": 9});
+        load_balancer_pools(&json!({name: spec}))
+    };
+    let mut allocator = allocator_with(pool("old", "10.0.1.1", 0));
+    assert_eq!(assign(&mut allocator, "web", &json!({})), "10.0.1.1");
+    assert!(allocator.try_add_pool(pool("new", "10.0.2.1", 1).remove(0), &[], 0));
+    assert_eq!(assign(&mut allocator, "web", &json!({"loadBalancerIP": "10.0.2.1"})), "10.0.2.1");
+    allocator.remove_service(&ServiceKey::new("shop", "web"), 0);
+    assert_eq!(assign(&mut allocator, "web", &json!({})), "10.0.2.1");
+}
+
 #[rstest]
 #[case("10.0.0.8/30", Ok("10.0.0.8-10.0.0.11"))]
 #[case("10.0.0.8 - 10.0.1.9", Ok("10.0.0.8-10.0.1.9"))]

@@ -90,7 +90,7 @@ impl Pools {
             .filter_map(|(kind, key)| address(*kind, *key))
     }
 
-    /// The addresses that were released by a Service of this name, in the order of their pools and then latest first.
+    /// The addresses that were released by a Service of this name, in the order in which their pools were added, and then latest first.
     pub(crate) fn released_by(&self, service: &ServiceKey, kind: Kind) -> impl Iterator<Item = IpAddr> {
         let released = self.cooling.values().flat_map(move |cooling| cooling.released_by(service, kind));
         released.filter_map(move |key| address(kind, key))

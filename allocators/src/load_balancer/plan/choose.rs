@@ -33,7 +33,9 @@ impl Planner<'_> {
         };
         let is_not_avoided = |address: &IpAddr| !self.allocator.is_avoided(*address, self.now);
 
-        let previous = || self.allocator.state.released_by(&self.key, kind).filter(is_not_avoided);
+        let mut released: Vec<_> = self.allocator.state.released_by(&self.key, kind).collect();
+        released.sort_by_key(|address| self.allocator.pools().position(|pool| pool.contains(*address)));
+        let previous = || released.iter().copied().filter(is_not_avoided);
         previous()
             .filter(is_in_pools)
             .chain(self.shareable_addresses().filter(is_in_pools))
