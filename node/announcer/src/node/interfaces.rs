@@ -1,6 +1,6 @@
 //! Watches the node's Ethernet interfaces, and its routes to subnets and gateways.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -42,6 +42,16 @@ pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Re
     let mut last_sent = None;
     loop {
         let interfaces = tokio::task::spawn_blocking(read_interfaces).await??;
+        // On these links, any route decides whether clients are accepted.
+        let filtered: BTreeSet<LinkId> = (interfaces.iter().map(|(interface, _)| interface))
+            .filter(|interface| interface.has_rp_filter)
+            .filter(|interface| !interface.subnets.iter().any(|subnet| subnet.addr().is_ipv4()))
+            .map(|interface| interface.index)
+            .collect();
+        let is_relevant = |route: Route| match route {
+            Route::OtherIpv4(links) => !links.is_disjoint(&filtered),
+            Route::Default { .. } | Route::Subnet(..) => true,
+        };
         if last_sent.as_ref() != Some(&interfaces) {
             // A send error can be ignored: if the packet thread has exited, that thread's result reports the cause.
             let _ = inputs.send(Input::Interfaces(last_sent.insert(interfaces).clone()));
@@ -51,35 +61,39 @@ pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Re
         while !has_changed {
             notifications.readable().await;
             let is_complete = listener.drain(|head, body| {
-                has_changed |=
-                    !matches!(head.r#type, RTM_NEWROUTE | RTM_DELROUTE) || Route::parse(body).is_some();
+                has_changed |= !matches!(head.r#type, RTM_NEWROUTE | RTM_DELROUTE)
+                    || Route::parse(body).is_some_and(is_relevant);
             })?;
             has_changed |= !is_complete;
         }
     }
 }
 
-/// A relevant route of the main table.
+/// A relevant route. All but `OtherIpv4` are in the main table.
 enum Route {
     /// A default route, with the interface and the next hop of each of its paths.
     Default { family: u8, metric: Option<u32>, paths: Vec<(LinkId, IpAddr)> },
     /// A route that leads to a subnet without using a gateway.
     Subnet(IpNet, LinkId),
+    /// The interfaces of any other IPv4 route, such as one through a gateway, or one for policy routing.
+    OtherIpv4(BTreeSet<LinkId>),
 }
 
 impl Route {
     fn parse(body: &[u8]) -> Option<Self> {
         let (header, attrs) = OpGetrouteDump::decode_request(body);
-        if header.rtm_table != RT_TABLE_MAIN || header.rtm_type != RTN_UNICAST {
+        if header.rtm_type != RTN_UNICAST {
             return None;
         }
-        if header.rtm_dst_len > 0 {
+        let is_main = header.rtm_table == RT_TABLE_MAIN;
+        if is_main && header.rtm_dst_len > 0 {
             let subnet = IpNet::new(attrs.get_dst().ok()?, header.rtm_dst_len).ok()?;
             let has_gateway =
                 [RTA_GATEWAY, RTA_VIA].iter().any(|kind| find_attr(attrs.get_buf(), *kind).is_some());
-            // Host routes are ignored, because network plugins add such a route for each pod.
-            let is_relevant = !has_gateway && subnet.prefix_len() < subnet.max_prefix_len();
-            return is_relevant.then_some(Self::Subnet(subnet, attrs.get_oif().ok()?));
+            // A host route is not a subnet, because network plugins add such a route for each pod.
+            if !has_gateway && subnet.prefix_len() < subnet.max_prefix_len() {
+                return Some(Self::Subnet(subnet, attrs.get_oif().ok()?));
+            }
         }
         let is_ipv4 = header.rtm_family == family_number(Family::V4);
         let unspecified = if is_ipv4 { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -88,18 +102,23 @@ impl Route {
         let several = items(attrs.get_multipath().unwrap_or_default()).filter_map(<[u8]>::split_first_chunk);
         let several = several.map(|(link, attrs)| (u32::from_ne_bytes(*link), gateway(attrs)));
         let only = attrs.get_oif().ok().map(|link| (link, gateway(attrs.get_buf())));
+        if !is_main || header.rtm_dst_len > 0 {
+            return is_ipv4.then(|| Self::OtherIpv4(several.chain(only).map(|(link, _)| link).collect()));
+        }
         let paths = several.chain(only).collect();
         Some(Self::Default { family: header.rtm_family, metric: attrs.get_priority().ok(), paths })
     }
 }
 
-/// The relevant routes of the main table.
+/// The relevant routes.
 #[derive(Default)]
 struct Routes {
     /// The interfaces and next hops of the default routes. In each IP family, only the route with the lowest metric is used.
     default: Vec<(LinkId, IpAddr)>,
     /// The interface that the kernel uses for each subnet.
     subnets: BTreeMap<IpNet, LinkId>,
+    /// The interfaces of the other IPv4 routes.
+    other_ipv4: BTreeSet<LinkId>,
 }
 
 /// Passes each object of a dump to `each`. A change may interrupt the dump, but its notification then causes another reading.
@@ -121,6 +140,7 @@ fn routes(socket: &mut Socket) -> Result<Routes, SocketError> {
             |body| match Route::parse(body) {
                 // The kernel lists the routes to one destination in its order of preference.
                 Some(Route::Subnet(subnet, link)) => _ = found.subnets.entry(subnet).or_insert(link),
+                Some(Route::OtherIpv4(links)) => found.other_ipv4.extend(links),
                 // A kernel without IPv6 responds with the routes of all other families.
                 Some(Route::Default { family, metric, paths }) if family == rtm_family => {
                     defaults.push((metric, paths));
@@ -172,6 +192,7 @@ fn read_interfaces() -> io::Result<Vec<(Interface, LinkAddr)>> {
             duplicates: duplicates.iter().filter(|(link, _)| *link == index).map(|(_, own)| *own).collect(),
             routed_subnets: routed_subnets.map(|(subnet, _)| *subnet).collect(),
             gateways: routes.default.iter().filter(|(link, _)| *link == index).map(|(_, hop)| *hop).collect(),
+            has_other_ipv4_route: routes.other_ipv4.contains(&index),
             has_rp_filter: has_rp_filter("all") || has_rp_filter(&entry.interface_name),
         };
         Some((interface, link))

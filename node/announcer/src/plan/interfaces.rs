@@ -23,6 +23,8 @@ pub(crate) struct Interface {
     pub(crate) routed_subnets: Vec<IpNet>,
     /// The next hops of the preferred default routes that use the interface. A route without a next hop has the unspecified address.
     pub(crate) gateways: Vec<IpAddr>,
+    /// Whether an IPv4 route of any table uses the interface, apart from the main table's routes to subnets and its default routes.
+    pub(crate) has_other_ipv4_route: bool,
     /// Whether the sysctl `rp_filter` is on, in either mode.
     pub(crate) has_rp_filter: bool,
 }
@@ -65,6 +67,7 @@ impl Interface {
                 .any(|own| matches!(own, IpAddr::V6(own) if own.is_unicast_link_local()));
         }
         !self.has_rp_filter
+            || self.has_other_ipv4_route
             || self.subnets.iter().chain(&self.routed_subnets).any(|subnet| subnet.addr().is_ipv4())
             || self.gateways.iter().any(IpAddr::is_ipv4)
     }
@@ -170,6 +173,7 @@ pub(crate) fn restore_down_interfaces(interfaces: &mut [Interface], before: &[In
             interface.duplicates.clone_from(&old.duplicates);
             interface.routed_subnets.clone_from(&old.routed_subnets);
             interface.gateways.clone_from(&old.gateways);
+            interface.has_other_ipv4_route = old.has_other_ipv4_route;
         }
     }
 }

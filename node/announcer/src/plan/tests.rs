@@ -97,6 +97,7 @@ fn interface(index: u32, addresses: &[&str], gateways: &[&str]) -> Interface {
         subnets,
         duplicates: Vec::new(),
         gateways: gateways.iter().map(|gateway| gateway.parse().unwrap()).collect(),
+        has_other_ipv4_route: false,
         has_rp_filter: true,
     }
 }

@@ -206,6 +206,13 @@ async fn an_interface_without_an_address_works_with_the_settings_of_the_guide() 
     assert_eq!(attempt.join().unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
     site.until_condition("web", "on eth1, although rp_filter drops").await;
     site.until_warning("web", "AnnouncerDegraded").await;
+    sh("ip -n n1 route add 198.51.100.0/24 via 203.0.113.1 dev eth1 onlink");
+    eventually("the effect of the return route", async || {
+        site.condition("web").await.ends_with("on eth1").then_some(())
+    })
+    .await;
+    sh("ip -n n1 route del 198.51.100.0/24");
+    site.until_condition("web", "on eth1, although rp_filter drops").await;
     set_rp_filter(0);
     until_reached("far", SECONDARY_V4, |node| node == "n1").await;
     eventually("the end of the warning", async || {

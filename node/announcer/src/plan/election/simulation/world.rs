@@ -306,6 +306,7 @@ impl World {
                 subnets,
                 duplicates: Vec::new(),
                 gateways: if link == LAN { vec![ipv4(LAN, 0xfffe)] } else { Vec::new() },
+                has_other_ipv4_route: false,
                 has_rp_filter: false,
             }
         };
