@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use service_api::service::spec_of;
+use k8s_openapi::api::core::v1::Service;
+use service_api::service::{spec_of, type_of};
 use service_client::text::{Labels, Text};
 use strsim::damerau_levenshtein;
 
@@ -63,6 +64,12 @@ pub(super) fn near_misses<'a>(
     found
 }
 
+/// The selector of a Service, unless its type is ExternalName, which ignores the selector.
+pub(super) fn effective_selector(service: &Service) -> Option<&BTreeMap<String, String>> {
+    let spec = spec_of(service);
+    spec.selector.as_ref().filter(|_| type_of(spec) != "ExternalName")
+}
+
 /// The name and the selector of a Service.
 type NamedSelector<'a> = (&'a str, &'a BTreeMap<String, String>);
 
@@ -73,7 +80,7 @@ impl<'a> Selectors<'a> {
     pub(super) fn of(snapshot: &'a Snapshot) -> Self {
         let mut by_label: HashMap<_, Vec<NamedSelector<'a>>> = HashMap::new();
         for ((namespace, name), service) in &snapshot.services {
-            let Some(selector) = &spec_of(service).selector else { continue };
+            let Some(selector) = effective_selector(service) else { continue };
             // A matching pod has every label of the selector, so its least used label is enough.
             let labels =
                 selector.iter().map(|(key, value)| (namespace.as_str(), key.as_str(), value.as_str()));

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::path::Path;
 
 use foldhash::HashMap;
-use service_api::service::spec_of;
 use service_client::text::{Labels, Text};
 use strsim::osa_distance;
 
@@ -14,6 +13,7 @@ use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
+use crate::explain::near::effective_selector;
 use crate::explain::related::{ObjectId, Template, selects};
 use crate::explain::snapshot::Snapshot;
 use crate::words::listed;
@@ -88,7 +88,7 @@ impl<'a> LabelIndex<'a> {
         }
         // The snapshot's index lacks the Services that are not being explained.
         for ((namespace, _), service) in &snapshot.services {
-            let pairs = spec_of(service).selector.iter().flatten();
+            let pairs = effective_selector(service).into_iter().flatten();
             let selector: Labels =
                 pairs.map(|(key, value)| (Text::from(&**key), Text::from(&**value))).collect();
             for position in index.matching(namespace, &selector) {

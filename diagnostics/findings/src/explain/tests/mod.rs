@@ -351,6 +351,8 @@ fn a_near_miss_names_the_first_service_that_selects_its_pods() {
             json!({"metadata": {"namespace": namespace, "name": name}, "spec": {"selector": selector}});
         add(&mut snapshot, Kind::Service, &other);
     }
+    let spec = json!({"type": "ExternalName", "externalName": "example.com", "selector": {"tier": "y"}});
+    add(&mut snapshot, Kind::Service, &json!({"metadata": {"namespace": "n", "name": "a"}, "spec": spec}));
     let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
     assert_eq!(
         explanation.near_misses[0].message,
