@@ -110,6 +110,9 @@ pub(crate) fn outages(excerpt: &Excerpt, has_all_rows: bool, now: Millis) -> Out
     for outage in &open {
         summary.add(outage);
     }
+    if let Some(period) = coverage.period {
+        summary.set_log_start(period.start);
+    }
     let mut list = summary.finish();
     list.rows.sort_by_key(|row| (!row.is_open, row.open_services.is_empty() || row.class == Class::Deleted));
     let omitted =

@@ -187,6 +187,7 @@ impl<W: Write> Outages<W> {
         };
         let (scope, is_wide) = (self.scope, self.is_wide);
         let max_rows = if is_wide || self.json_prefix.is_some() { usize::MAX } else { MAX_ROWS };
+        self.summary.set_log_start(period.start);
         let mut list = self.summary.finish();
         let omitted = list.fit(max_rows);
         if list.rows.is_empty() && !scope.overlaps(period.start, period.end) {

@@ -204,6 +204,15 @@ impl OutageSummary {
         members.insert(service, earlier.into_iter().fold(tally, Tally::plus));
     }
 
+    /// Corrects which outages began before the log did. Call it after the last outage, because the earliest lines can come last, as in
+    /// the output of `kubectl logs` for several pods.
+    pub fn set_log_start(&mut self, start: Millis) {
+        let grouped = self.groups.values_mut().flat_map(BTreeMap::values_mut);
+        for tally in grouped.chain(self.faultless.values_mut().map(|(_, tally)| tally)) {
+            tally.precedes_log &= tally.since - start <= TOGETHER;
+        }
+    }
+
     /// Returns the sorted rows.
     #[must_use]
     pub fn finish(mut self) -> OutageList {

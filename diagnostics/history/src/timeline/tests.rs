@@ -655,6 +655,18 @@ fn only_outages_that_began_together_share_a_row(#[case] services: &[&str], #[cas
 }
 
 #[test]
+fn outages_do_not_precede_a_log_whose_earliest_lines_come_last() {
+    let mut summary = OutageSummary::default();
+    for name in ["a", "b"] {
+        for outage in outages_in("100 EMPTY").1 {
+            summary.add(&ServiceOutage { service: name.to_owned(), ..outage });
+        }
+    }
+    summary.set_log_start(50_000);
+    assert_eq!(describe_rows(&summary.finish()), "ab 100 1x ≥ 14 min 59 s, open: no pods");
+}
+
+#[test]
 fn a_shortened_list_keeps_the_times_of_the_services_that_lost_their_pods() {
     let [early, late] = [900, 950].map(|at| format!("{at} LEAVES(terminating)\n{at} EMPTY"));
     let ended = "200 LEAVES(not ready)\n201 RETURNS";
