@@ -317,7 +317,15 @@ impl State {
         // The Service's status is trusted only until this process has joined the election. An address that appears later is new, and its
         // status may be outdated or restored from a backup.
         let was_announced = old.map_or(is_listed && !self.membership.has_joined, |old| old.was_announced);
-        let eligibility = self.compute_eligibility(address, &services, advertisements.as_deref());
+        let mut eligibility = self.compute_eligibility(address, &services, advertisements.as_deref());
+        // The pool may have moved to another network since it had the address, so the address's own subnet is allowed too.
+        if let Ok(Eligibility { interfaces, .. }) = &mut eligibility
+            && pool.is_none()
+            && !interfaces.automatic
+            && !interfaces.named.is_empty()
+        {
+            (interfaces.automatic, interfaces.needs_subnet) = (true, true);
+        }
         Some(TrackedAddress {
             eligibility: eligibility.map(|eligibility| Eligibility { was_announced, ..eligibility }),
             election_result: old.map_or(ElectionResult::Electing, |old| old.election_result.clone()),

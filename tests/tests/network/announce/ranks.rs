@@ -88,6 +88,23 @@ async fn an_address_keeps_its_interface_and_nodes_when_its_pool_shrinks_or_is_de
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
+async fn an_address_stays_in_its_subnet_when_its_pool_moves_to_another_network() {
+    let mut site = Site::without_announcers(Server::Lab, 1).await;
+    add_secondary_network("1");
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32")], "interfaces": ["eth0"]})).await;
+    site.create_service("web", json!({})).await;
+    until_only_responder(V4, "n1").await;
+
+    let spec = json!({"addresses": [format!("{SECONDARY_V4}/32")], "interfaces": ["eth1"]});
+    site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": spec})).await;
+    site.announcers.clear();
+    site.start_announcers("").await;
+    until_only_responder(V4, "n1").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
 async fn a_node_answers_only_for_enabled_ip_families_and_on_the_interface_with_the_route() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     build(
