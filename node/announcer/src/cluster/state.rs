@@ -39,7 +39,7 @@ type LenientWatchEvent<K> = WatchEvent<Lenient<K>>;
 struct TrackedAddress {
     eligibility: Result<Eligibility, Obstacle>,
     election_result: ElectionResult,
-    /// The advertisements of the last pool that contained the address. They still apply when that pool shrinks or is deleted.
+    /// The advertisements of the last pool that contained the address. They still apply when that pool is deleted.
     advertisements: Option<Vec<Advertisement>>,
     was_announced: bool,
 }
@@ -185,13 +185,14 @@ impl State {
         for (name, old) in changes {
             let [old, new] = [old.as_ref(), self.load_balancer_pools.get(&name)]
                 .map(|pool| pool.map(Pool::from_load_balancer_pool));
-            // An address without advertisements may get those of the pool that its Service records.
-            let is_affected = |address: &IpAddr| {
-                old.iter().chain(&new).any(|pool| pool.contains(*address))
-                    || self.tracked.get(address).is_some_and(|tracked| tracked.advertisements.is_none())
-            };
-            self.outdated
-                .extend(self.services_by_address.iter().map(|(address, _)| *address).filter(is_affected));
+            // An address that is in no pool gets the advertisements of the pool that its Service records.
+            let affected = self.services_by_address.iter().filter(|(address, service)| {
+                let recorded = self.services.get(service).map(|service| &service.pools);
+                old.iter().chain(&new).any(|pool| {
+                    pool.contains(*address) || recorded.is_some_and(|names| names.contains(&pool.name))
+                })
+            });
+            self.outdated.extend(affected.map(|(address, _)| *address));
             if let Some(pools) = &mut self.pools {
                 pools.retain(|pool| Some(pool) != old.as_ref());
                 if let Some(new) = new {
@@ -310,8 +311,8 @@ impl State {
             self.pools.iter().flatten().find(is_recorded).map(|pool| pool.advertisements.clone())
         };
         let advertisements = (pool.map(|pool| pool.advertisements.clone()))
-            .or_else(|| old?.advertisements.clone())
             .or_else(recorded_pool_advertisements)
+            .or_else(|| old?.advertisements.clone())
             .or_else(|| stored.filter(|stored| stored.reason == NO_ADVERTISEMENT).map(|_| Vec::new()));
         let is_listed = services.iter().any(|(_, service)| service.announced_addresses.contains(&address));
         // The Service's status is trusted only until this process has joined the election. An address that appears later is new, and its

@@ -59,6 +59,22 @@ async fn a_node_in_the_subnet_is_preferred_to_a_node_with_only_a_default_route()
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
+async fn an_address_that_has_left_its_pool_follows_the_node_selector_of_that_pool() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    site.start_announcers("").await;
+    let only = |node| json!({"matchLabels": {"name": node}});
+    site.create_pool(json!({"addresses": [format!("{V4}/32")], "nodeSelector": only("n1")})).await;
+    site.create_service("web", json!({})).await;
+    until_only_responder(V4, "n1").await;
+
+    for spec in [json!({"addresses": ["192.0.2.200/32"]}), json!({"nodeSelector": only("n2")})] {
+        site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": spec})).await;
+    }
+    until_only_responder(V4, "n2").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
 async fn an_address_keeps_its_interface_and_nodes_when_its_pool_shrinks_or_is_deleted() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     add_secondary_network("1 2");
