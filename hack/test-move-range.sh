@@ -180,7 +180,11 @@ restart_kubelets_with_new_dns() {
     for node in n1 n2; do NODE=$node cluster exec sh -ec 'sed -i s/10.96.0.10/10.112.0.10/ /etc/kubernetes/kubelet.yaml; kill $(pidof kubelet)'; done
 }
 
-server_runs_with() { kubectl -n kube-system get pod kube-apiserver-n1 -o json | jq -e --arg flag "$1" '.spec.containers[0].command | index($flag)' && kubectl get --raw /readyz; }
+# The old server can still respond when the pod with the new flag appears, so that pod must be ready.
+server_runs_with() {
+    kubectl -n kube-system get pod kube-apiserver-n1 -o json |
+        jq -e --arg flag "$1" '(.spec.containers[0].command | index($flag)) and .status.containerStatuses[0].ready' && kubectl get --raw /readyz
+}
 
 set_node_ports_of_server() {
     cluster exec sed -i "/--service-node-port-range/d; /- kube-apiserver\$/a\\    - --service-node-port-range=$1" /etc/kubernetes/manifests/kube-apiserver.yaml
