@@ -2,7 +2,7 @@
 # Needs BuildKit or Podman. hack/image/build.sh builds the same image without a container engine.
 
 # Podman does not assume a registry for a short name.
-ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
+ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
 ARG FINAL_IMAGE=scratch
 
 FROM ${BUILD_IMAGE} AS build

@@ -9,7 +9,7 @@
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
 #   guest           QEMU, ipset, ipvsadm and a kernel from Debian          GUEST_TOOLS, GUEST_KERNEL
 #                   (GUEST_KERNEL_PACKAGE, default linux-image-cloud-amd64)
-#   arm             Rust, GCC, QEMU and a system for arm64 from Debian 12  ARM_TOOLS
+#   arm             GCC, QEMU and a system for arm64 from Debian 12        ARM_TOOLS
 #   firewalls       ufw, firewalld and D-Bus from Debian, only unpacked    FIREWALLS_ROOT
 #   kind            kind and kubectl from conda-forge; Podman from Debian
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
@@ -39,13 +39,13 @@ old_etcd=3.4.16
 helm=4.2.0
 kind=0.31.0
 coredns=1.8.4
-ruff=0.14.0
-mypy=1.18.2
+ruff=0.17.8
+mypy=2.5.0
 machete=0.9.1
 deny=0.19.0
 actionlint=1.7.12
-biome=2.3.8
-typescript=5.9.3
+biome=2.6.13
+typescript=7.1.2
 
 cache=$(realpath -m "${SCM_TOOLS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/service-controller-manager}")
 path_prefix=
@@ -237,7 +237,7 @@ unpack_kernel() {
 # unpack_arm DIRECTORY: unpacks rustc and QEMU, an arm64 system in DIRECTORY/root, and its kernel in DIRECTORY/kernel.
 unpack_arm() {
     local apt=$1/apt
-    unpack_with_dependencies "$1" qemu-user qemu-system-arm qemu-system-common busybox-static kmod rustc-web libstd-rust-web-dev
+    unpack_with_dependencies "$1" qemu-user qemu-system-arm qemu-system-common busybox-static kmod
     # apt gets its own lists and sees no installed package, so the machine does not learn of the other architecture.
     mkdir -p "$apt/lists/partial"
     cat >"$apt/apt.conf" <<END
@@ -253,7 +253,6 @@ END
         apt-get -qq update
         unpack_with_dependencies "$1/root" busybox-static dash kmod socat kubernetes-client libgcc-s1
         unpack_kernel "$1/kernel" linux-image-6.12-arm64-16k
-        unpack "$1" libstd-rust-web-dev
     )
     rm -r "$apt"
 }

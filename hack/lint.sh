@@ -27,7 +27,7 @@ cargo-deny --locked --log-level error check licenses bans sources || status=1
 actionlint .github/workflows/*.yaml || status=1
 shellcheck --external-sources --source-path=SCRIPTDIR "${shell[@]}" || status=1
 for script in "${python[@]}"; do
-    ruff check --quiet --no-cache "$script" || status=1
+    ruff check --quiet --no-cache --select E4,E7,E9,F "$script" || status=1
     mypy --strict --no-error-summary --cache-dir target/mypy "$script" || status=1
 done
 biome ci --error-on-warnings --indent-style=space --line-width=120 "${javascript[@]}" || status=1

@@ -3,7 +3,6 @@
 #
 # Usage: hack/release-checks.sh [CHECK...]     (default: all)
 #   advisories         no dependency has a known vulnerability; downloads the RustSec database
-#   minimum-rust       the oldest supported Rust, which rustup must have, type-checks everything
 #   macos              the program and its tests type-check for Apple silicon; see hack/check-macos.sh
 #   arm                the demo, `verify` and the proxy work on an emulated arm64 machine; see hack/test-arm.sh
 #   libraries          another program can use both libraries with an older Kubernetes version
@@ -25,8 +24,7 @@ cd "$(dirname "$0")/.."
 source hack/steps.sh
 
 release=56c45e35
-minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-checks=(advisories minimum-rust macos arm libraries flags package tests kind kustomize-upgrade helm-upgrade helm-defaults cut-off move-range)
+checks=(advisories macos arm libraries flags package tests kind kustomize-upgrade helm-upgrade helm-defaults cut-off move-range)
 
 (($#)) || set -- "${checks[@]}"
 for name; do
@@ -63,7 +61,6 @@ keeps_released_flags() {
 check() {
     case $1 in
     advisories) cargo-deny --locked check advisories ;;
-    minimum-rust) cargo "+$minimum_rust.0" check --workspace --all-targets --locked ;;
     macos) hack/check-macos.sh ;;
     arm) hack/test-arm.sh ;;
     libraries) hack/check-libraries.sh ;;

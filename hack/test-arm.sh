@@ -2,7 +2,7 @@
 # Cross-builds the program for Linux on arm64, and tests it in QEMU. It runs the demo and `verify` under qemu-user, which has no netfilter.
 # It then runs the proxy in a guest with 16 KiB pages; see arm-traffic.sh.
 #
-# Needs Cargo and Debian 12 on x86-64, and root to install the cross-compiler.
+# Needs rustup and Debian 12 on x86-64, and root to install the cross-compiler.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -10,15 +10,16 @@ die() { echo "error: $*" >&2; exit 1; }
 
 exports=$(hack/install-tools.sh arm)
 eval "$exports"
-for tool in cargo "$ARM_TOOLS"/usr/bin/{rustc,qemu-aarch64,qemu-system-aarch64} "$ARM_TOOLS"/root/usr/bin/{kubectl,socat}; do
+for tool in rustup "$ARM_TOOLS"/usr/bin/{qemu-aarch64,qemu-system-aarch64} "$ARM_TOOLS"/root/usr/bin/{kubectl,socat}; do
     command -v "$tool" >/dev/null || die "$tool is required but is missing"
 done
 export LD_LIBRARY_PATH=$ARM_TOOLS/usr/lib/x86_64-linux-gnu
 
 target=aarch64-unknown-linux-gnu
+rustup target add "$target"
 directory=$(realpath -m "${CARGO_TARGET_DIR:-target}/arm")
 binary=$directory/$target/quick/service-controller-manager
-RUSTC=$ARM_TOOLS/usr/bin/rustc CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
+CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
     cargo build --locked --profile quick --target "$target" --target-dir "$directory"
 
 work=$(mktemp -d)

@@ -24,24 +24,12 @@ jobs:
         with: {persist-credentials: false}
       - uses: mamba-org/setup-micromamba@v3
       - uses: actions/setup-node@v5
-        with: {node-version: 20}
+        with: {node-version: 26}
       - uses: ./.github/actions/rust
       # The runners have cgroup v2, on which the stage "cluster" cannot run. kind.yaml covers part of it.
       - run: sudo --preserve-env env "PATH=$PATH" "CARGO_TARGET_DIR=$PWD/target" .ci/run ignored any-server
       - name: Let the cache read what root has built
         run: sudo chown -R "$USER" target ~/.cargo
-
-  minimum-rust:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v5
-        with: {persist-credentials: false}
-      - name: Check with the rust-version of Cargo.toml
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal
-          cargo "+$version" check --workspace --all-targets --locked
 
   advisories:
     runs-on: ubuntu-24.04

@@ -123,7 +123,7 @@ fn draw_skipping_excluded<N: Copy + Into<u128>>(
     excluded: &[N],
     rng: &mut impl Rng,
 ) -> Option<u128> {
-    let mut excluded_ranks: SmallVec<[u128; SAMPLING_THRESHOLD]> = SmallVec::new();
+    let mut excluded_ranks: SmallVec<u128, SAMPLING_THRESHOLD> = SmallVec::new();
     let mut total = 0_u128;
     for interval in intervals {
         let ranks = excluded.iter().filter_map(|value| interval.rank((*value).into()));

@@ -81,7 +81,7 @@ impl Segments {
         rng: &mut impl Rng,
     ) -> Option<Key> {
         [Band::Upper, Band::Lower].into_iter().find_map(|band| {
-            let intervals: SmallVec<[Interval<'_>; 4]> =
+            let intervals: SmallVec<Interval<'_>, 4> =
                 self.in_band(band).map(|(first, end, set)| Interval::new(set, first, first, end)).collect();
             pick::uniform(&intervals, excluded, rng)
         })

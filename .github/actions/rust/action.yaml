@@ -5,6 +5,6 @@ runs:
   steps:
     - shell: bash
       run: |
-        rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt
-        echo RUSTUP_TOOLCHAIN=1.95.0 >>"$GITHUB_ENV"
+        rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt
+        echo RUSTUP_TOOLCHAIN=1.100.1 >>"$GITHUB_ENV"
     - uses: Swatinem/rust-cache@v2

@@ -71,7 +71,7 @@ impl Part {
     }
 
     /// The pieces of the segments that have a key in `window`.
-    fn pieces<'a>(&self, ranges: &'a dyn Ranges, window: Range<Key>) -> SmallVec<[Piece<'a>; 2]> {
+    fn pieces<'a>(&self, ranges: &'a dyn Ranges, window: Range<Key>) -> SmallVec<Piece<'a>, 2> {
         let has_own_bands = self.has_own_bands(ranges);
         let window = window.start.max(self.first)..window.end.min(self.end);
         let mut pieces = SmallVec::new();
@@ -98,7 +98,7 @@ impl Part {
         pieces
     }
 
-    fn all_pieces<'a>(&self, ranges: &'a dyn Ranges) -> SmallVec<[Piece<'a>; 2]> {
+    fn all_pieces<'a>(&self, ranges: &'a dyn Ranges) -> SmallVec<Piece<'a>, 2> {
         self.pieces(ranges, self.first..self.end)
     }
 

@@ -50,7 +50,7 @@ impl Membership {
 #[derive(Debug, Clone)]
 pub(super) struct Selection {
     pub(super) membership: Membership,
-    pools: SmallVec<[PoolId; 4]>,
+    pools: SmallVec<PoolId, 4>,
     /// Whether the Service counts as a system Service although its name does not say so.
     pub(super) is_exempt: bool,
 }
@@ -75,7 +75,7 @@ impl Pools {
         let no_labels = Labels::new();
         let service = service.unwrap_or(&no_labels);
         let candidates = self.selectors.candidates(service, namespace);
-        let mut pools: SmallVec<[PoolId; 4]> =
+        let mut pools: SmallVec<PoolId, 4> =
             candidates.filter(|id| self.definition(*id).selects(service, namespace)).collect();
         pools.sort_unstable_by_key(|id| (self.definition(*id).rank(), *id));
         pools.dedup();

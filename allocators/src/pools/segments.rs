@@ -35,7 +35,7 @@ pub(super) trait Ranges {
     fn segments_of(&self, kind: Kind) -> &Segments;
 
     /// The keys of each range that contains `key`. A CIDR includes its network and broadcast addresses.
-    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<[Range<Key>; 2]>;
+    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<Range<Key>, 2>;
 
     /// The segments of one band.
     fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>> {
@@ -57,7 +57,7 @@ impl Ranges for AddressLedger {
         self.segments(family_of(kind))
     }
 
-    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<[Range<Key>; 2]> {
+    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<Range<Key>, 2> {
         let covering =
             address_at(family_of(kind), key).into_iter().flat_map(|address| self.covering(address));
         covering.filter(|(_, is_ready)| *is_ready).map(|(prefix, _)| keys_of_cidr(prefix.net())).collect()
@@ -69,7 +69,7 @@ impl Ranges for PortLedger {
         self.segments()
     }
 
-    fn ranges_at(&self, _kind: Kind, key: Key) -> SmallVec<[Range<Key>; 2]> {
+    fn ranges_at(&self, _kind: Kind, key: Key) -> SmallVec<Range<Key>, 2> {
         let limit = keys_of_ports(self.limit().unwrap_or(NodePortRange::ALL));
         self.named_ranges()
             .filter(|(.., role)| *role == Role::Dynamic)
@@ -91,7 +91,7 @@ impl Ranges for Allocations {
         self.ranges_of(kind).segments_of(kind)
     }
 
-    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<[Range<Key>; 2]> {
+    fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<Range<Key>, 2> {
         self.ranges_of(kind).ranges_at(kind, key)
     }
 }

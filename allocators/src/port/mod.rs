@@ -92,7 +92,7 @@ pub struct PortLedger {
     holders: BTreeMap<u16, Holders>,
 }
 
-type Holders = SmallVec<[Holder; 1]>;
+type Holders = SmallVec<Holder, 1>;
 
 impl PortLedger {
     /// A ledger in which all ports of `range` are free. Its range is called [`DEFAULT_RANGE`].

@@ -32,7 +32,7 @@ impl TriggerTimes {
         pods: impl Iterator<Item = &'a Pod>,
     ) -> Option<Seconds> {
         let mut earliest = None;
-        let pods: SmallVec<[&Pod; 32]> = pods.collect();
+        let pods: SmallVec<&Pod, 32> = pods.collect();
         let mut seen = HashMap::with_capacity(pods.len());
         for pod in pods {
             if let Some(time) = pod.ready_since {

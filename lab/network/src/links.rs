@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use rtnetlink::{
     Handle, LinkBridge, LinkMessageBuilder, LinkUnspec, LinkVeth, RouteMessageBuilder, new_connection,
     packet_route::{
+        AddressFamily,
         address::AddressHeaderFlags,
         link::{InfoData, InfoKind, InfoVeth},
         route::{RouteAddress, RouteAttribute, RouteMessage, RouteScope},
@@ -54,7 +55,7 @@ impl Links {
 
     /// Returns the interface index of a link.
     pub(crate) async fn index(&self, name: &str) -> Result<u32, NetworkError> {
-        let found = self.handle.link().get().match_name(name.to_owned()).execute().try_next().await;
+        let found = self.handle.link().dump().match_name(name).execute().try_next().await;
         let link = found.map_err(link_error(format!("link {name}")))?;
         link.map(|link| link.header.index).ok_or_else(|| NetworkError::Link {
             what: format!("link {name}"),
@@ -81,7 +82,7 @@ impl Links {
             LinkMessageBuilder::<LinkUnspec>::new().name("eth0").setns_by_fd(peer_namespace.fd()).build();
         let mut message = LinkMessageBuilder::<LinkVeth>::new_with_info_kind(InfoKind::Veth)
             .name(name)
-            .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
+            .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))
             .up();
         if let Some(bridge) = bridge {
             message = message.controller(bridge);
@@ -94,7 +95,7 @@ impl Links {
     /// Brings a link up and returns its index.
     pub(crate) async fn bring_up(&self, name: &str) -> Result<u32, NetworkError> {
         let index = self.index(name).await?;
-        let message = LinkUnspec::new_with_index(index).up().build();
+        let message = LinkUnspec::new_with_ifindex(index).up().build();
         self.handle.link().set(message).execute().await.map_err(link_error(format!("link {name}")))?;
         Ok(index)
     }
@@ -102,7 +103,7 @@ impl Links {
     /// Removes a link.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), NetworkError> {
         let index = self.index(name).await?;
-        self.handle.link().del(index).execute().await.map_err(link_error(format!("link {name}")))
+        self.handle.link().del_ifindex(index).execute().await.map_err(link_error(format!("link {name}")))
     }
 
     /// Adds an address to a link.
@@ -112,10 +113,10 @@ impl Links {
         ip: IpAddr,
         prefix_len: u8,
     ) -> Result<(), NetworkError> {
-        let mut request = self.handle.address().add(link, ip, prefix_len);
+        let mut request = self.handle.address().add_ip(link, ip, prefix_len);
         if ip.is_ipv6() {
             // The address is unique, so skip duplicate address detection. Sockets can then bind to it immediately.
-            request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
+            request.message_mut().header.flags |= AddressHeaderFlags::NoDad;
         }
         request.execute().await.map_err(link_error(format!("address {ip}/{prefix_len}")))
     }
@@ -127,13 +128,11 @@ impl Links {
         link: u32,
         next_hop: Option<IpAddr>,
     ) -> Result<(), NetworkError> {
-        let family_error = |_| NetworkError::Family(network.network());
-        let mut route = RouteMessageBuilder::<IpAddr>::new()
+        let mut route = RouteMessageBuilder::<IpAddr>::new_static()
             .output_interface(link)
-            .destination_prefix(network.network(), network.prefix_len())
-            .map_err(family_error)?;
+            .destination_prefix(network.network(), network.prefix_len());
         match next_hop {
-            Some(next_hop) => route = route.gateway(next_hop).map_err(family_error)?,
+            Some(next_hop) => route = route.gateway(next_hop),
             // Another route may use this destination as its gateway, and the kernel accepts a gateway only if its route has link scope.
             None => route = route.scope(RouteScope::Link),
         }
@@ -144,12 +143,8 @@ impl Links {
     /// Returns the destinations of all routes, in both IP families.
     pub(crate) async fn route_destinations(&self) -> Result<Vec<IpNet>, NetworkError> {
         let mut all = Vec::new();
-        for any in [IpAddr::from([0; 4]), IpAddr::from([0; 16])] {
-            let message = match any {
-                IpAddr::V4(_) => RouteMessageBuilder::<std::net::Ipv4Addr>::new().build(),
-                IpAddr::V6(_) => RouteMessageBuilder::<std::net::Ipv6Addr>::new().build(),
-            };
-            let mut routes = std::pin::pin!(self.handle.route().get(message).execute());
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let mut routes = std::pin::pin!(self.handle.route().dump().match_family(family).execute());
             while let Some(route) = routes.try_next().await.map_err(link_error("host routes"))? {
                 all.extend(destination(&route));
             }

@@ -40,7 +40,7 @@ pub struct Tx<'a, I> {
     revision: u64,
     pending: Vec<Pending>,
     /// Maps the hash of a key to the indexes of its changes, oldest first.
-    changes_by_key_hash: HashMap<u64, SmallVec<[u32; 2]>>,
+    changes_by_key_hash: HashMap<u64, SmallVec<u32, 2>>,
 }
 
 impl<'a, I: Index> Tx<'a, I> {

@@ -9,7 +9,7 @@ use netlink_bindings::{
 use smallvec::SmallVec;
 
 /// The bytes of a value. Most values are addresses.
-pub type Bytes = SmallVec<[u8; 16]>;
+pub type Bytes = SmallVec<u8, 16>;
 
 /// Appends attributes to a message.
 pub trait Attributes: Pusher {

@@ -292,10 +292,10 @@ impl Address {
 
     /// The address as text, in bytes. The API sorts addresses by this text.
     #[must_use]
-    pub fn spelling(&self) -> SmallVec<[u8; 40]> {
+    pub fn spelling(&self) -> SmallVec<u8, 40> {
         match self {
             Self::V4(ip) => format_ipv4(*ip),
-            _ => self.with_str(|text| SmallVec::from_slice(text.as_bytes())),
+            _ => self.with_str(|text| SmallVec::from(text.as_bytes())),
         }
     }
 
@@ -322,7 +322,7 @@ impl Serialize for Address {
 }
 
 /// Formats an address like `Display`, but ten times as fast. This matters because slices contain many addresses.
-fn format_ipv4(ip: Ipv4Addr) -> SmallVec<[u8; 40]> {
+fn format_ipv4(ip: Ipv4Addr) -> SmallVec<u8, 40> {
     let (mut text, mut length) = ([b'.'; 40], 0);
     for octet in ip.octets() {
         for (min_octet, digit) in [(100, octet / 100), (10, octet / 10 % 10), (0, octet % 10)] {
@@ -333,7 +333,7 @@ fn format_ipv4(ip: Ipv4Addr) -> SmallVec<[u8; 40]> {
         }
         length += 1;
     }
-    SmallVec::from_buf_and_len(text, length - 1)
+    SmallVec::inline_with_length(text, length - 1)
 }
 
 #[cfg(test)]

@@ -40,8 +40,7 @@ pub(super) fn audit_addresses(
 fn is_consistent(cache: &LedgerCache, key: &ServiceKey) -> bool {
     let Some(service) = cache.service(key) else { return false };
     let addresses = service.addresses();
-    let recorded: SmallVec<[Option<IpAddr>; 2]> =
-        address_records_of(cache, key).map(Record::address).collect();
+    let recorded: SmallVec<Option<IpAddr>, 2> = address_records_of(cache, key).map(Record::address).collect();
     service.invalid().is_empty()
         && recorded.len() == addresses.len()
         && addresses

@@ -31,7 +31,7 @@ pub struct CachedService {
     /// Whether it has a deletion timestamp. It keeps its values until it is gone.
     pub is_being_deleted: bool,
     service: ServiceKey,
-    addresses: SmallVec<[IpAddr; 1]>,
+    addresses: SmallVec<IpAddr, 1>,
     pub(super) labels: Option<PackedLabels>,
     extras: Option<Box<Extras>>,
 }

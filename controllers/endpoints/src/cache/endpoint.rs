@@ -13,9 +13,9 @@ use super::{Interners, Target};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Hints {
     /// `hints.forZones`.
-    pub zones: SmallVec<[Text; 1]>,
+    pub zones: SmallVec<Text, 1>,
     /// `hints.forNodes`.
-    pub nodes: SmallVec<[Text; 1]>,
+    pub nodes: SmallVec<Text, 1>,
 }
 
 impl Hints {
@@ -30,7 +30,7 @@ impl Hints {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// The IP addresses. In practice there is one.
-    pub addresses: SmallVec<[Address; 1]>,
+    pub addresses: SmallVec<Address, 1>,
     /// `conditions.ready`: the endpoint should receive new connections.
     pub ready: Option<bool>,
     /// `conditions.serving`: the pod is Ready, even if it is terminating.

@@ -31,7 +31,7 @@ impl Node {
     pub(crate) fn read(wire: &NodeWire, interners: &mut Interners) -> Self {
         let label = |key: &str| wire.metadata.labels.get(key);
         let zone = label(keys::ZONE).and_then(|zone| interners.non_empty_text(zone));
-        let zones: SmallVec<[Text; 1]> = zone.iter().cloned().collect();
+        let zones: SmallVec<Text, 1> = zone.iter().cloned().collect();
         let name = interners.texts.text(&wire.metadata.name);
         let node_hints = Hints { zones: zones.clone(), nodes: [name].into_iter().collect() };
         Self {

@@ -30,7 +30,7 @@ pub struct Pod {
     /// `spec.nodeName`.
     pub node: Option<Text>,
     /// `status.podIPs`, in canonical form.
-    pub ips: SmallVec<[Address; 1]>,
+    pub ips: SmallVec<Address, 1>,
     /// `spec.hostname`.
     pub hostname: Option<Text>,
     /// `spec.subdomain`. A Service publishes the pod's hostname only if the Service's name equals this subdomain.

@@ -101,8 +101,8 @@ impl super::interned::Shared for Ports {
 }
 
 impl Ports {
-    fn sorted(&self) -> SmallVec<[&Port; 4]> {
-        let mut ports: SmallVec<[&Port; 4]> = self.0.iter().collect();
+    fn sorted(&self) -> SmallVec<&Port, 4> {
+        let mut ports: SmallVec<&Port, 4> = self.0.iter().collect();
         ports.sort();
         ports
     }

@@ -104,7 +104,7 @@ pub struct Service {
     /// `spec.ports`.
     pub ports: Vec<ServicePort>,
     /// Its IP families. The list is empty for a headless Service that predates dual-stack support.
-    pub families: SmallVec<[AddressType; 2]>,
+    pub families: SmallVec<AddressType, 2>,
     /// Whether `spec.clusterIP` is the string `"None"`. A Service that still waits for its cluster IP is not headless.
     pub headless: bool,
     /// Whether it is of type `ExternalName`.
@@ -213,8 +213,8 @@ impl Service {
 }
 
 /// The IP families of a Service. For a Service that was created before Kubernetes had dual stack, this is the family of its cluster IP.
-fn families(wire: &ServiceWire) -> SmallVec<[AddressType; 2]> {
-    let declared: SmallVec<[AddressType; 2]> = wire
+fn families(wire: &ServiceWire) -> SmallVec<AddressType, 2> {
+    let declared: SmallVec<AddressType, 2> = wire
         .spec
         .ip_families
         .iter()

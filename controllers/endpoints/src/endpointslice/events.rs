@@ -19,7 +19,7 @@ use crate::index::verdict::EndpointRules;
 #[derive(Debug, Default)]
 pub(crate) struct ServiceEvents {
     /// Whether the endpoints of each IP family have hints.
-    hints: SmallVec<[(AddressType, bool); 2]>,
+    hints: SmallVec<(AddressType, bool), 2>,
     /// The pods that are left out. An incremental plan lists only those that changed.
     left_out: BTreeSet<Text>,
 }

@@ -41,7 +41,7 @@ pub struct PodChange {
     /// The pod after the change, or `None` if it was deleted.
     pub new: Option<Arc<Pod>>,
     /// The Services that selected the pod before or select it now. The `bool` is true if the pod joined or left that Service.
-    pub services: SmallVec<[(Text, bool); 2]>,
+    pub services: SmallVec<(Text, bool), 2>,
 }
 
 impl PodIndex {

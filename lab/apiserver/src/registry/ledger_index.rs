@@ -336,7 +336,7 @@ impl AddressFields {
     }
 
     /// Returns the cluster IPs. Headless and ExternalName Services have none.
-    fn addresses(&self) -> SmallVec<[IpAddr; 2]> {
+    fn addresses(&self) -> SmallVec<IpAddr, 2> {
         let SpecAddressFields { kind, cluster_ip, cluster_ips } = &self.spec;
         if kind.as_deref() == Some("ExternalName") {
             return SmallVec::new();

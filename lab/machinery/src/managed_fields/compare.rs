@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use serde_json::{Map, Value};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::set::{FieldSet, Node};
 use crate::schema::{Field, KindSchema, ListKind, ListType, Omit, StructType, Type};
@@ -248,7 +248,7 @@ fn compare_lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Change
 #[derive(Debug)]
 pub(crate) struct GroupedItems<'a> {
     /// Each path element with the items that have it.
-    pub(crate) items: Vec<(String, SmallVec<[&'a Value; 1]>)>,
+    pub(crate) items: Vec<(String, SmallVec<&'a Value, 1>)>,
     /// The position of each element in `items`. The index is only built for lists that are too long for a linear search.
     index: HashMap<String, usize>,
 }
@@ -269,7 +269,7 @@ impl<'a> GroupedItems<'a> {
             if items.len() > Self::MAX_LINEAR_SEARCH {
                 grouped.index.insert(key.clone(), grouped.items.len());
             }
-            grouped.items.push((key, smallvec![item]));
+            grouped.items.push((key, SmallVec::from([item])));
         }
         grouped
     }

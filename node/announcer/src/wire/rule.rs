@@ -49,7 +49,7 @@ impl Rule {
     }
 
     pub(super) fn mask(&mut self, mask: &[u8]) -> &mut Self {
-        self.push(Expr::Bitwise { reg: REG1, mask: mask.into(), xor: Bytes::from_elem(0, mask.len()) })
+        self.push(Expr::Bitwise { reg: REG1, mask: mask.into(), xor: std::iter::repeat_n(0, mask.len()).collect() })
     }
 
     pub(super) fn compare(&mut self, operator: Operator, value: &[u8]) -> &mut Self {

@@ -20,7 +20,7 @@ const DEFAULT_AFFINITY_SECONDS: u32 = 10_800;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceInfo {
     /// The Service's cluster IPs.
-    pub(crate) cluster_ips: SmallVec<[IpAddr; 1]>,
+    pub(crate) cluster_ips: SmallVec<IpAddr, 1>,
     /// The Service's `externalIPs`, which are routed to the nodes by something outside Kubernetes.
     pub(crate) external_ips: Vec<IpAddr>,
     /// The load balancer addresses with `ipMode: VIP`. Packets for such an address reach the node with their destination unchanged.
@@ -28,7 +28,7 @@ pub struct ServiceInfo {
     /// The client CIDRs that may reach `vips`. An empty list allows all clients.
     pub(crate) source_ranges: Vec<IpNet>,
     /// The Service's ports.
-    pub(crate) ports: SmallVec<[PortInfo; 1]>,
+    pub(crate) ports: SmallVec<PortInfo, 1>,
     /// Whether the Service has `externalTrafficPolicy: Local`.
     pub(crate) external_local: bool,
     /// Whether the Service has `internalTrafficPolicy: Local`.
@@ -66,7 +66,7 @@ impl ServiceInfo {
         if spec.kind.as_deref() == Some("ExternalName") {
             return None;
         }
-        let mut cluster_ips: SmallVec<[IpAddr; 1]> = addresses(&spec.cluster_ips).collect();
+        let mut cluster_ips: SmallVec<IpAddr, 1> = addresses(&spec.cluster_ips).collect();
         if cluster_ips.is_empty() {
             cluster_ips.extend(parse_lenient(&spec.cluster_ip));
         }

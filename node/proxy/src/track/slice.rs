@@ -16,7 +16,7 @@ pub struct SliceInfo {
     /// The family of the slice's addresses.
     pub(crate) family: Family,
     /// The slice's ports.
-    pub(crate) ports: SmallVec<[SlicePort; 1]>,
+    pub(crate) ports: SmallVec<SlicePort, 1>,
     /// The slice's endpoints.
     pub(crate) endpoints: Box<[EndpointInfo]>,
     /// The number of endpoints that are omitted because they have no valid address of this family.
@@ -52,7 +52,7 @@ pub(crate) struct EndpointInfo {
     /// Whether the endpoint's node hints include this node, or `None` if it has no node hints.
     pub(crate) node_hint: Option<bool>,
     /// The zones in the endpoint's hints.
-    pub(crate) zones: SmallVec<[Arc<str>; 1]>,
+    pub(crate) zones: SmallVec<Arc<str>, 1>,
 }
 
 impl SliceInfo {

@@ -16,7 +16,7 @@ use crate::ledger::record::{Record, RecordKind};
 #[derive(Debug, Default)]
 pub(super) struct RecordTable {
     by_name: HashTable<Arc<Record>>,
-    by_parent: HashMap<ServiceKey, SmallVec<[Arc<Record>; 2]>>,
+    by_parent: HashMap<ServiceKey, SmallVec<Arc<Record>, 2>>,
     hasher: RandomState,
 }
 

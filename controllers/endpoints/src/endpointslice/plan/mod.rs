@@ -46,7 +46,7 @@ pub struct SlicePlan {
     /// How many of the updated endpoints stop being ready.
     pub unready: usize,
     /// The result of `topology-mode: Auto` in each IP family.
-    pub hints: SmallVec<[(AddressType, HintOutcome); 2]>,
+    pub hints: SmallVec<(AddressType, HintOutcome), 2>,
     /// The resulting hints of `topology-mode: Auto` in each IP family.
     pub hinted: Vec<CountByZone>,
     /// The pods that are skipped because they have no Node, or their Node does not exist.

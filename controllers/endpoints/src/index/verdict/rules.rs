@@ -61,7 +61,7 @@ pub struct EndpointRules<'a> {
     /// The names of the pods on silent Nodes.
     silent: HashSet<&'a str>,
     /// The IP families in which those pods are withdrawn.
-    withdrawn_in: SmallVec<[AddressType; 2]>,
+    withdrawn_in: SmallVec<AddressType, 2>,
 }
 
 impl<'a> EndpointRules<'a> {

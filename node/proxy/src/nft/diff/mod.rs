@@ -32,7 +32,7 @@ pub(crate) type Slot = (Container, Key);
 pub struct Table {
     base: Fragment,
     services: HashMap<ServiceKey, Box<Part>>,
-    claims: HashMap<Key, SmallVec<[ServiceKey; 1]>>,
+    claims: HashMap<Key, SmallVec<ServiceKey, 1>>,
     /// The capacity of the chains that all Services use in the shared layout. It is `None` in kube-proxy's layout.
     pub(crate) capacity: Option<Capacity>,
     /// The last ID that the shared layout assigned for session affinity.

@@ -39,7 +39,7 @@ fn pad_to_word(bytes: &mut Bytes) {
 /// Encodes an endpoint as the value of a map. The address and the port are each padded to whole words.
 pub(crate) fn endpoint_bytes(endpoint: EndpointAddress) -> Bytes {
     let mut bytes = address_bytes(endpoint.ip);
-    bytes.extend_from_slice(&endpoint.port.to_be_bytes());
+    bytes.extend(endpoint.port.to_be_bytes());
     pad_to_word(&mut bytes);
     bytes
 }
@@ -68,12 +68,12 @@ pub(crate) fn raw_key(key: Key) -> Bytes {
         Key::Connection(ip, protocol, port) => (&[*ip, *ip], Some((*protocol, *port))),
     };
     for ip in ips {
-        bytes.extend_from_slice(&address_bytes(*ip));
+        bytes.extend(address_bytes(*ip));
     }
     if let Some((protocol, port)) = port {
         bytes.push(protocol.number());
         pad_to_word(&mut bytes);
-        bytes.extend_from_slice(&port.to_be_bytes());
+        bytes.extend(port.to_be_bytes());
         pad_to_word(&mut bytes);
     }
     bytes

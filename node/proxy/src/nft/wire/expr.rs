@@ -8,7 +8,6 @@ use service_netlink::{
     expressions::{Expr, Header, Operator, REG1, RawVerdict, SetRef, VERDICT, ct, meta},
     message::family_number,
 };
-use smallvec::smallvec;
 
 use super::super::{
     model::{Rule, Side, Statement},
@@ -178,7 +177,7 @@ impl Lowering {
                 self.push(Expr::Cmp {
                     from: REG1,
                     operator: Operator::Equal,
-                    with: smallvec![protocol.number()],
+                    with: Bytes::from([protocol.number()]),
                 });
             }
             Statement::AddressIn { side, negated, nets } => self.match_address_in(*side, *negated, nets),
@@ -254,9 +253,13 @@ impl Lowering {
                 // The protocol number of ICMP and the type of an echo request (RFC 792; RFC 4443).
                 let (icmp, echo_request) = if self.family == Family::V4 { (1, 8) } else { (58, 128) };
                 self.push(Expr::Meta { key: meta::L4PROTO, to: REG1 });
-                self.push(Expr::Cmp { from: REG1, operator: Operator::Equal, with: smallvec![icmp] });
+                self.push(Expr::Cmp { from: REG1, operator: Operator::Equal, with: Bytes::from([icmp]) });
                 self.push(Expr::Payload { header: Header::Transport, offset: 0, len: 1, to: REG1 });
-                self.push(Expr::Cmp { from: REG1, operator: Operator::Equal, with: smallvec![echo_request] });
+                self.push(Expr::Cmp {
+                    from: REG1,
+                    operator: Operator::Equal,
+                    with: Bytes::from([echo_request]),
+                });
                 self.push(Expr::Redirect);
             }
             Statement::Reject => {
@@ -344,7 +347,7 @@ impl Lowering {
 
     /// Adds a match for a register that has at least one of these bits set.
     fn match_bits(&mut self, bits: u32) {
-        let zero: Bytes = smallvec![0; 4];
+        let zero = Bytes::from([0; 4]);
         self.push(Expr::Bitwise { reg: REG1, mask: bits.to_ne_bytes()[..].into(), xor: zero.clone() });
         self.push(Expr::Cmp { from: REG1, operator: Operator::Different, with: zero });
     }
@@ -377,7 +380,7 @@ impl Lowering {
             });
         } else {
             self.push(Expr::Payload { header: Header::Network, offset, len, to: REG1 });
-            let (mask, xor) = (address_bytes(net.netmask()), smallvec![0; len as usize]);
+            let (mask, xor) = (address_bytes(net.netmask()), std::iter::repeat_n(0, len as usize).collect());
             self.push(Expr::Bitwise { reg: REG1, mask, xor });
             self.push(Expr::Cmp { from: REG1, operator: equal_unless(negated), with: bytes });
         }

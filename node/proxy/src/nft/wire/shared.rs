@@ -15,10 +15,10 @@ pub(super) fn raw_entry(frontend: Key, entry: &Entry) -> RawElement {
     let mut raw = RawElement { key: raw_key(frontend), ..RawElement::default() };
     match entry {
         Entry::Slot { slot, endpoint, .. } => {
-            raw.key.extend_from_slice(&slot.to_ne_bytes());
+            raw.key.extend(slot.to_ne_bytes());
             raw.data = Some(endpoint_bytes(*endpoint));
         }
-        Entry::Size { slots, .. } => raw.key.extend_from_slice(&slots.to_ne_bytes()),
+        Entry::Size { slots, .. } => raw.key.extend(slots.to_ne_bytes()),
         Entry::Frontend { service, .. } => raw.comment = Some(service.as_str().into()),
     }
     raw
