@@ -87,5 +87,5 @@ impl PoolRefusal {
 
 /// `by Service namespace/name `, or nothing if the owner is not known.
 fn by_owner(owner: Option<&ServiceKey>) -> String {
-    owner.map(|owner| format!("by Service {owner} ")).unwrap_or_default()
+    owner.map_or_default(|owner| format!("by Service {owner} "))
 }

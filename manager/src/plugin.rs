@@ -68,7 +68,7 @@ pub(crate) fn complete(words: Vec<OsString>) -> String {
         if value.ends_with('/') {
             directive |= NO_SPACE;
         }
-        let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = candidate.get_help().map_or_default(ToString::to_string);
         let help = help.lines().next().unwrap_or_default();
         // Writing to a string does not fail.
         let _ = if help.is_empty() { writeln!(out, "{value}") } else { writeln!(out, "{value}\t{help}") };

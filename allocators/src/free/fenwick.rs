@@ -7,7 +7,7 @@ use std::hint;
 /// An array of counts with prefix sums.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fenwick {
-    /// `tree[i]` is the sum of `counts[i - lowest_bit(i)..i]`. `tree[0]` is unused.
+    /// `tree[i]` is the sum of `counts[i - i.isolate_lowest_one()..i]`. `tree[0]` is unused.
     tree: Vec<u64>,
 }
 
@@ -17,7 +17,7 @@ impl Fenwick {
         let mut tree = vec![0];
         tree.extend(counts);
         for i in 1..tree.len() {
-            let parent = i + lowest_bit(i);
+            let parent = i + i.isolate_lowest_one();
             if parent < tree.len() {
                 tree[parent] += tree[i];
             }
@@ -30,7 +30,7 @@ impl Fenwick {
         let mut i = index + 1;
         while i < self.tree.len() {
             self.tree[i] += 1;
-            i += lowest_bit(i);
+            i += i.isolate_lowest_one();
         }
     }
 
@@ -39,7 +39,7 @@ impl Fenwick {
         let mut i = index + 1;
         while i < self.tree.len() {
             self.tree[i] -= 1;
-            i += lowest_bit(i);
+            i += i.isolate_lowest_one();
         }
     }
 
@@ -49,7 +49,7 @@ impl Fenwick {
         let mut sum = 0;
         while i > 0 {
             sum += self.tree[i];
-            i -= lowest_bit(i);
+            i -= i.isolate_lowest_one();
         }
         sum
     }
@@ -78,11 +78,6 @@ impl Fenwick {
     pub(crate) fn heap_bytes(&self) -> usize {
         self.tree.capacity() * size_of::<u64>()
     }
-}
-
-/// The value of the lowest set bit of `i`.
-fn lowest_bit(i: usize) -> usize {
-    i & i.wrapping_neg()
 }
 
 #[cfg(test)]

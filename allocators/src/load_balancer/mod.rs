@@ -190,7 +190,7 @@ impl LoadBalancers {
 
     /// Records a Service and the addresses that it holds. Returns whether that freed an address.
     pub fn set_service(&mut self, service: &Service, addresses: &[IpAddr], now: Seconds) -> bool {
-        let mut requested = Request::of(service).map(|request| request.addresses).unwrap_or_default();
+        let mut requested = Request::of(service).map_or_default(|request| request.addresses);
         // External IPs count as requested, because two Services with the same address and port would take each other's traffic.
         let external: Vec<_> =
             spec_of(service).external_ips.iter().flatten().filter_map(|text| parse_lenient(text)).collect();
@@ -246,7 +246,7 @@ impl LoadBalancers {
 
     /// The addresses that a Service holds.
     pub fn addresses(&self, key: &ServiceKey) -> &[IpAddr] {
-        self.claims.get(key).map(|claim| &claim.addresses[..]).unwrap_or_default()
+        self.claims.get(key).map_or_default(|claim| &claim.addresses[..])
     }
 
     /// The Services that hold an address.

@@ -190,11 +190,7 @@ impl Pool {
             avoids_subnet_edges: false,
             cool_down: spec.cool_down_seconds,
             reservations: reservations.collect(),
-            saved_cooling: object
-                .status
-                .as_ref()
-                .map(|status| status.cooling_down.clone())
-                .unwrap_or_default(),
+            saved_cooling: object.status.as_ref().map_or_default(|status| status.cooling_down.clone()),
             faults,
         }
     }

@@ -39,8 +39,7 @@ fn service(name: &str, fields: &Json) -> Service {
 /// Plans and stores a Service. Returns its addresses and the reason of its problem.
 fn assign_at(allocator: &mut LoadBalancers, now: Seconds, name: &str, fields: &Json) -> String {
     let service = service(name, fields);
-    let current =
-        allocator.claims.get(&spec::key(&service)).map(|claim| claim.addresses.clone()).unwrap_or_default();
+    let current = allocator.claims.get(&spec::key(&service)).map_or_default(|claim| claim.addresses.clone());
     allocator.advance(now);
     let Assignment { addresses, problem, .. } =
         allocator.plan(&service, &current, &[("team".into(), "a".into())].into(), now);

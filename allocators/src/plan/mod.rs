@@ -295,7 +295,7 @@ impl Allocations {
             Some(old) => node_ports::update(old, new, &mut claims)?,
             None => node_ports::create(new, &mut claims)?,
         }
-        plan.set_ports(&old.map(spec::held_ports).unwrap_or_default(), &spec::held_ports(new));
+        plan.set_ports(&old.map_or_default(spec::held_ports), &spec::held_ports(new));
         Ok(())
     }
 
@@ -345,7 +345,7 @@ impl Allocations {
     /// Returns a plan with the ports that are allocated and released when a Service changes from `old` to `new`. `service` supplies only
     /// the namespace and name.
     pub fn port_changes(service: &Service, old: Option<&Service>, new: Option<&Service>) -> Plan {
-        let held = |service: Option<&Service>| service.map(spec_of).map(spec::held_ports).unwrap_or_default();
+        let held = |service: Option<&Service>| service.map(spec_of).map_or_default(spec::held_ports);
         let mut plan = Plan::empty(spec::key(service));
         plan.set_ports(&held(old), &held(new));
         plan

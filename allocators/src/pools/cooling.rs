@@ -44,7 +44,7 @@ impl Release {
 
     /// Records which port of `service` had the node port `number`.
     pub(crate) fn with_port_use(self, service: Option<&Service>, number: u16) -> Self {
-        let ports = service.map(spec_of).map(ports).unwrap_or_default();
+        let ports = service.map(spec_of).map_or_default(ports);
         let position =
             ports.iter().position(|port| port.node_port == Some(number.into())).unwrap_or(ports.len());
         let port_use = ports.get(position).map_or(PortUse::HealthCheck, |port| PortUse::Port {

@@ -29,7 +29,7 @@ impl Pools {
 
     /// Like [`Self::outside`], for the pool of this name.
     pub fn outside_of(&self, name: &str, allocations: &Allocations) -> Vec<PoolFault> {
-        self.id_of(name).map(|id| self.faults_outside(id, allocations)).unwrap_or_default()
+        self.id_of(name).map_or_default(|id| self.faults_outside(id, allocations))
     }
 
     fn faults_outside(&self, id: PoolId, allocations: &Allocations) -> Vec<PoolFault> {

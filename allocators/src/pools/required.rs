@@ -52,7 +52,7 @@ pub fn allocates(new: &Service, old: Option<&Service>) -> bool {
     let spec = spec_of(new);
     let is_unset = |port: Option<i32>| port.unwrap_or(0) == 0;
     let addresses = if policy(spec) == "RequireDualStack" { 2 } else { 1 };
-    let held = old.map(values_of).unwrap_or_default();
+    let held = old.map_or_default(values_of);
     (spec::holds_addresses(spec) && spec::held_addresses(spec).len() < addresses)
         || (spec::allocates_node_ports(spec) && ports(spec).iter().any(|port| is_unset(port.node_port)))
         || (needs_health_check(spec) && is_unset(spec.health_check_node_port))

@@ -76,7 +76,7 @@ impl Pools {
             .filter_map(|(kind, key, release)| {
                 Some(CoolingValue {
                     value: Value::from_key(kind, key)?.to_string(),
-                    service: release.owner.as_ref().map(ToString::to_string).unwrap_or_default(),
+                    service: release.owner.as_ref().map_or_default(ToString::to_string),
                     since: release.at,
                 })
             })

@@ -107,7 +107,7 @@ impl<'de> Deserialize<'de> for L2AdvertisementSpec {
         #[derive(Deserialize)]
         struct Present(#[serde(with = "L2AdvertisementSpec")] L2AdvertisementSpec);
 
-        Ok(Option::deserialize(deserializer)?.map(|Present(spec)| spec).unwrap_or_default())
+        Ok(Option::deserialize(deserializer)?.map_or_default(|Present(spec)| spec))
     }
 }
 

@@ -16,9 +16,7 @@ pub fn format_output<T: Serialize>(
 ) -> String {
     match format {
         OutputFormat::Text => text(),
-        OutputFormat::Json => {
-            serde_json::to_string_pretty(result).map(|text| text + "\n").unwrap_or_default()
-        }
+        OutputFormat::Json => serde_json::to_string_pretty(result).map_or_default(|text| text + "\n"),
         OutputFormat::Yaml => {
             let value = serde_json::to_value(result).unwrap_or_default();
             serde_saphyr::to_string(&value).unwrap_or_default()

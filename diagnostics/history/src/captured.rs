@@ -39,7 +39,7 @@ impl CapturedLine {
         Line {
             time: Timestamp::from_millisecond(self.at).unwrap_or_default(),
             level: self.level.parse().unwrap_or(Level::INFO),
-            message: self.fields.get("message").map(text).unwrap_or_default(),
+            message: self.fields.get("message").map_or_default(text),
             fields: fields.map(|(name, value)| (name.clone(), text(value))).collect(),
         }
     }

@@ -169,7 +169,7 @@ impl Reconciles {
         let mut entries = self.0.entries.lock();
         let number = self.0.next_number.fetch_add(1, Relaxed);
         line.number = number;
-        line.hides = write.as_ref().map(|write| entries.repeats(number, write)).unwrap_or_default();
+        line.hides = write.as_ref().map_or_default(|write| entries.repeats(number, write));
         let line: Line = serde_json::to_string(&line).unwrap_or_default().into();
         entries.push(Entry { number, at, subject, write, line: Arc::clone(&line) });
         // Sending fails only if there are no subscribers.

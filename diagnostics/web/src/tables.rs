@@ -93,7 +93,7 @@ impl Tables {
     fn states(&self) -> impl Iterator<Item = (Kind, State)> {
         KINDS
             .into_iter()
-            .map(|kind| (kind, self.kinds.get(&kind).map(|table| table.state.clone()).unwrap_or_default()))
+            .map(|kind| (kind, self.kinds.get(&kind).map_or_default(|table| table.state.clone())))
     }
 
     /// The kinds whose objects are not known at present.

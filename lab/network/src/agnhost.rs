@@ -73,7 +73,7 @@ impl ConnectOptions {
             };
             let (name, value) = match flag.split_once('=') {
                 Some((name, value)) => (name, value),
-                None => (flag, rest.next().map(String::as_str).unwrap_or_default()),
+                None => (flag, rest.next().map_or_default(String::as_str)),
             };
             match (name, value) {
                 ("timeout", value) => {

@@ -93,7 +93,7 @@ impl Fabric {
 
     async fn connect_nodes(&mut self, settings: Settings) -> Result<(), NetworkError> {
         let bridge = self.host_links.create_bridge(&layout::bridge(&self.id)).await?;
-        let node_addresses = settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
+        let node_addresses = settings.nodes.first().map_or_default(|node| node.addresses.clone());
         for ip in node_addresses {
             self.host_links.add_address(bridge, host_address(ip), node_network_prefix_len(ip)).await?;
         }
@@ -108,8 +108,7 @@ impl Fabric {
             }
             add_pod_routes(&self.host_links, bridge, &node.layout).await?;
         }
-        let first_node_addresses =
-            settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
+        let first_node_addresses = settings.nodes.first().map_or_default(|node| node.addresses.clone());
         for range in &settings.service_ranges {
             if let Some(next_hop) =
                 first_node_addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4())

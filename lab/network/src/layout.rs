@@ -163,8 +163,8 @@ mod tests {
 
     #[test]
     fn zero_or_too_many_nodes_are_rejected() {
-        assert!(matches!(check_node_count(&[]), Err(NetworkError::NoNodes)));
+        std::assert_matches!(check_node_count(&[]), Err(NetworkError::NoNodes));
         assert!(check_node_count(&vec![node(); 30]).is_ok());
-        assert!(matches!(check_node_count(&vec![node(); 31]), Err(NetworkError::TooManyNodes { .. })));
+        std::assert_matches!(check_node_count(&vec![node(); 31]), Err(NetworkError::TooManyNodes { .. }));
     }
 }

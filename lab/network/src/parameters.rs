@@ -22,7 +22,7 @@ impl Parameters {
     pub(crate) fn of(query: &str) -> Self {
         let uri = format!("/?{query}").parse::<axum::http::Uri>().unwrap_or_default();
         let read = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(&uri);
-        Self(read.map(|axum::extract::Query(all)| all).unwrap_or_default())
+        Self(read.map_or_default(|axum::extract::Query(all)| all))
     }
 
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {

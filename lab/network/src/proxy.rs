@@ -142,7 +142,7 @@ pub(crate) async fn forward_request(
     let (parts, body) = request.into_parts();
     // Without a trailing slash, the relative links in a page would resolve to the wrong path.
     if rest.is_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
-        let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = parts.uri.query().map_or_default(|query| format!("?{query}"));
         let to = [(header::LOCATION, format!("{}/{query}", parts.uri.path()))];
         return (StatusCode::MOVED_PERMANENTLY, to).into_response();
     }
@@ -188,7 +188,7 @@ fn describe_error(error: &std::io::Error) -> String {
 
 /// Builds the request that the pod receives.
 fn forwarded_request(parts: Parts, body: Body, host: &str, rest: &str) -> Result<Request, axum::http::Error> {
-    let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = parts.uri.query().map_or_default(|query| format!("?{query}"));
     let slash = if rest.starts_with('/') { "" } else { "/" };
     let original_path = HeaderValue::from_str(parts.uri.path());
     let mut request =

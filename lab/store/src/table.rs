@@ -24,7 +24,7 @@ pub(super) struct Table {
 /// Compares namespaces for a list across all namespaces. The order is the same as for etcd's `namespace/name` keys: the slash sorts after
 /// `-`, so `kube-system` comes before `kube`.
 fn namespace_order(left: &str, right: &str) -> Ordering {
-    left.bytes().chain([b'/']).cmp(right.bytes().chain([b'/']))
+    left.bytes().chain(*b"/").cmp(right.bytes().chain(*b"/"))
 }
 
 impl Table {

@@ -174,7 +174,7 @@ pub(crate) fn arrange(root: Command, arguments: &[OsString]) -> Command {
     let is_short =
         arguments.iter().find(|word| *word == "-h" || *word == "--help").is_some_and(|word| word == "-h");
     let program = root.get_bin_name().unwrap_or(root.get_name()).to_owned();
-    let about = root.get_about().map(ToString::to_string).unwrap_or_default();
+    let about = root.get_about().map_or_default(ToString::to_string);
     root.about(wrap(&about, WIDTH))
         .help_template("{about}\n\n{usage-heading} {usage}\nCommands:\n{subcommands}{after-help}")
         .after_help(format!("Start with: {program} lab --demo"))
@@ -192,7 +192,7 @@ pub(crate) fn arrange(root: Command, arguments: &[OsString]) -> Command {
 
 /// Lays out `-h`, which shows only the arguments in the summary, and two examples that each fit on one line.
 fn short_help_layout(command: Command, summary: &Summary) -> Command {
-    let all = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let all = command.get_after_help().map_or_default(ToString::to_string);
     let commands =
         all.lines().filter_map(|line| line.strip_prefix("  ")).filter(|line| line.starts_with("  "));
     let examples: Vec<&str> = commands.filter(|line| line.len() <= WIDTH).take(2).collect();
@@ -217,7 +217,7 @@ fn short_help_layout(command: Command, summary: &Summary) -> Command {
 
 /// The first sentence of a positional argument's description, and its possible values.
 fn positional_help(argument: &Arg) -> String {
-    let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    let help = argument.get_help().map_or_default(ToString::to_string);
     let sentence = help.split(". ").next().unwrap_or_default();
     let values = argument.get_possible_values();
     let names: Vec<&str> = values.iter().map(PossibleValue::get_name).collect();
@@ -226,10 +226,9 @@ fn positional_help(argument: &Arg) -> String {
 
 /// Lays out `--help`, which shows every argument with its wrapped description. The arguments in the summary come first.
 fn long_help_layout(command: Command, summary: &Summary) -> Command {
-    let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
+    let about = command.get_long_about().or(command.get_about()).map_or_default(ToString::to_string);
     command.about(summary.about).long_about(wrap(&about, WIDTH)).mut_args(|argument| {
-        let help =
-            argument.get_long_help().or(argument.get_help()).map(ToString::to_string).unwrap_or_default();
+        let help = argument.get_long_help().or(argument.get_help()).map_or_default(ToString::to_string);
         let order = summary_entry(&argument, summary)
             .map_or(summary.arguments.len() + argument.get_display_order(), |(order, _)| order);
         argument.long_help(wrap(&help, WIDTH - INDENT)).display_order(order)

@@ -61,11 +61,11 @@ fn write_row(page: &mut String, flag: &Arg) {
         .filter(|_| takes_value)
         .map(|value| format!("`{}`", value.get_name()))
         .collect();
-    let mut help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+    let mut help = flag.get_help().map_or_default(ToString::to_string);
     if !possible.is_empty() {
         let _ = write!(help, " (values: {})", possible.join(", "));
     }
-    let env = flag.get_env().map(|env| env.to_string_lossy().into_owned()).unwrap_or_default();
+    let env = flag.get_env().map_or_default(|env| env.to_string_lossy().into_owned());
     let _ = writeln!(
         page,
         "| `{}` | {} | {} | {} |",

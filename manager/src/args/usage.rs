@@ -39,7 +39,7 @@ pub(crate) fn usage_error(error: &clap::Error, root: &Command, arguments: &[OsSt
     let words: Vec<&str> = arguments.iter().skip(1).filter_map(|word| word.to_str()).collect();
     let subcommand = words.first().and_then(|word| root.find_subcommand(word));
     let next_step = correction(error, subcommand.unwrap_or(root), &words).unwrap_or_else(|| {
-        let name = subcommand.map(|command| format!(" {}", command.get_name())).unwrap_or_default();
+        let name = subcommand.map_or_default(|command| format!(" {}", command.get_name()));
         format!("see '{}{name} --help'", root.get_bin_name().unwrap_or(root.get_name()))
     });
     format!("{line}; {next_step}")

@@ -152,7 +152,7 @@ pub(super) fn configuration(settings: &agent::Settings) -> serde_json::Value {
         "nodePortAddresses": null,
         // A simulated node must not change the host's conntrack settings.
         "conntrack": {"maxPerCore": 0, "min": 0},
-        "healthzBindAddress": settings.health.map(|address| address.to_string()).unwrap_or_default(),
-        "metricsBindAddress": settings.metrics.map(|address| address.to_string()).unwrap_or_default(),
+        "healthzBindAddress": settings.health.map_or_default(|address| address.to_string()),
+        "metricsBindAddress": settings.metrics.map_or_default(|address| address.to_string()),
     })
 }

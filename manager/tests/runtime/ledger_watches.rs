@@ -112,9 +112,9 @@ fn service_key(name: &str) -> ServiceKey {
 
 /// The version and the address of a Service.
 fn version_and_ip(cache: &LedgerCache, name: &str) -> Option<(u64, String)> {
-    cache.service(&service_key(name)).map(|service| {
-        (service.version, service.addresses().first().map(ToString::to_string).unwrap_or_default())
-    })
+    cache
+        .service(&service_key(name))
+        .map(|service| (service.version, service.addresses().first().map_or_default(ToString::to_string)))
 }
 
 #[tokio::test(start_paused = true)]

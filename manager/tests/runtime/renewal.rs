@@ -96,7 +96,7 @@ async fn the_lease_is_kept(#[case] fault: fn(usize, Duration) -> Fault) {
 #[tokio::test(start_paused = true)]
 async fn a_failing_renewal_is_retried_every_second_until_leadership_ends() {
     let (end, methods) = hold_lease(|_, _| Fault::Status(500)).await;
-    assert!(matches!(&end, Some(TermEnd::Overdue(why)) if why.contains("500")), "{end:?}");
+    std::assert_matches!(&end, Some(TermEnd::Overdue(why)) if why.contains("500"));
     assert_eq!(methods.len(), 10);
 }
 

@@ -163,6 +163,6 @@ async fn a_panic_stops_the_controllers(
         let settings = Settings { leader_election: is_standby.then(candidate), ..Settings::default() };
         let ended =
             timeout(Duration::from_secs(10), start(group.controller_set(&settings), resource, fault)).await;
-        assert!(matches!(ended, Ok(Ok(Err(Error::Task(_))))), "{resource}: {ended:?}");
+        std::assert_matches!(ended, Ok(Ok(Err(Error::Task(_)))), "{resource}: {ended:?}");
     }
 }

@@ -86,6 +86,6 @@ mod tests {
         let error =
             parse("kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n").unwrap_err();
         assert!(error.to_string().contains("KubeletConfiguration"), "{error}");
-        assert!(matches!(parse("kind: [").unwrap_err(), ConfigFileError::Parse(_)));
+        std::assert_matches!(parse("kind: [").unwrap_err(), ConfigFileError::Parse(_));
     }
 }

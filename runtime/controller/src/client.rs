@@ -297,7 +297,7 @@ mod tests {
         let stored = r#"{"metadata":{"name":"s","uid":"u","resourceVersion":"7"}}"#;
         for verb in [Verb::Create, Verb::Update] {
             let result = api_returning("{}").write(&write(verb)).await;
-            assert!(matches!(result, Err(RequestError::Unknown(_))), "{result:?}");
+            std::assert_matches!(result, Err(RequestError::Unknown(_)));
             assert_eq!(api_returning(stored).write(&write(verb)).await.unwrap().resource_version, "7");
         }
         assert!(
@@ -443,6 +443,9 @@ mod tests {
                 "{rejection:?}"
             );
         }
-        assert!(matches!(request_error(StatusCode::BAD_GATEWAY, None, b"<html>"), RequestError::Unknown(_)));
+        std::assert_matches!(
+            request_error(StatusCode::BAD_GATEWAY, None, b"<html>"),
+            RequestError::Unknown(_)
+        );
     }
 }

@@ -73,7 +73,7 @@ impl Verbosity {
     }
 
     pub(crate) fn levels(&self) -> Levels {
-        self.0.as_ref().map(|inner| inner.levels.lock().clone()).unwrap_or_default()
+        self.0.as_ref().map_or_default(|inner| inner.levels.lock().clone())
     }
 
     fn change(&self, change: impl FnOnce(&mut Levels)) -> Result<(), VerbosityError> {

@@ -341,7 +341,7 @@ fn body(name: &str, desired: &DesiredSpec, old: Option<&Value>) -> Value {
 /// Predicts the outcome of a write, given the allocations of the other Services.
 fn predict(desired: &DesiredSpec, old: Option<&Value>, taken: &Allocated) -> Prediction {
     let mut prediction = Prediction::default();
-    let old_ips = old.map(invariants::cluster_ips).unwrap_or_default();
+    let old_ips = old.map_or_default(invariants::cluster_ips);
     if desired.has_cluster_ip() {
         for (index, cidr) in CIDRS.iter().enumerate().take(if desired.dual_stack { 2 } else { 1 }) {
             match desired.ip.as_ref().filter(|_| index == 0) {
@@ -355,7 +355,7 @@ fn predict(desired: &DesiredSpec, old: Option<&Value>, taken: &Allocated) -> Pre
         let explicit: Vec<u64> = desired.ports.iter().flatten().copied().collect();
         let mut used: BTreeSet<u64> = explicit.iter().copied().collect();
         prediction.taken |= used.len() < explicit.len() || used.iter().any(|port| taken.ports.contains(port));
-        let retained = old.map(|old| retained_ports(desired, old)).unwrap_or_default();
+        let retained = old.map_or_default(|old| retained_ports(desired, old));
         let needed =
             desired.ports.len() + usize::from(desired.has_health_check()) - explicit.len() - retained.len();
         used.extend(retained);
@@ -413,7 +413,7 @@ fn check_allocations(
     if ips.len() != count {
         return Err(format!("expected {count} cluster IPs, got {ips:?}"));
     }
-    let old_ips = old.map(invariants::cluster_ips).unwrap_or_default();
+    let old_ips = old.map_or_default(invariants::cluster_ips);
     for (ip, cidr) in ips.iter().zip(CIDRS) {
         let is_upper = |ip: &str| in_upper_band(&Value::from(ip), &format!("$ip:{cidr}:upper"));
         let chosen_by_server = !old_ips.contains(ip) && desired.ip.as_ref() != Some(ip);
@@ -425,7 +425,7 @@ fn check_allocations(
         }
     }
     let old_ports: Vec<u64> =
-        old.map(invariants::node_ports).unwrap_or_default().into_iter().map(|(_, port)| port).collect();
+        old.map_or_default(invariants::node_ports).into_iter().map(|(_, port)| port).collect();
     let is_upper = |port: u64| in_upper_band(&Value::from(port), "$port:upper");
     // The Service's previous ports become free only after the update.
     let held = |port: &u64| taken.ports.contains(port) || ports.contains(port) || old_ports.contains(port);

@@ -339,7 +339,7 @@ pub fn kubeconfig_text(server_url: &str) -> String {
 
 /// Like `kubeconfig_text`, but the administrator impersonates `user` if that is set.
 pub fn kubeconfig_as(server_url: &str, user: Option<&str>) -> String {
-    let user = user.map(|user| format!("    as: {user}\n")).unwrap_or_default();
+    let user = user.map_or_default(|user| format!("    as: {user}\n"));
     format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
          clusters:\n- name: c\n  cluster:\n    server: {server_url}\n    insecure-skip-tls-verify: true\n\

@@ -263,7 +263,7 @@ impl KillSwitch {
                 let count_down = || {
                     kill_switch
                         .writes_left
-                        .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+                        .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
                 };
                 let should_stop = is_write && count_down().unwrap_or(0) == 0;
                 if should_stop && !kill_switch.after_write {

@@ -191,7 +191,7 @@ async fn a_lasting_rejection_is_one_event_although_its_message_varies() {
     create(&client, "web", json!([{"port": 80}])).await;
 
     let messages = messages_after(&client, Duration::from_mins(2)).await;
-    assert!(matches!(&messages[..], [only] if only.contains("is cooling down")), "{messages:#?}");
+    std::assert_matches!(&messages[..], [only] if only.contains("is cooling down"));
     leader.abort();
 }
 
@@ -215,7 +215,7 @@ async fn a_pending_service_gets_a_new_event_when_another_family_is_full() {
     let cidr: ServiceCIDR = serde_json::from_value(cidr).unwrap();
     Api::all(client.clone()).create(&PostParams::default(), &cidr).await.unwrap();
     let messages = messages_after(&client, Duration::from_mins(1)).await;
-    assert!(matches!(&messages[..], [_, new] if new.contains("fd00::/125")), "{messages:#?}");
+    std::assert_matches!(&messages[..], [_, new] if new.contains("fd00::/125"));
     assert_eq!(messages_after(&client, Duration::from_mins(30)).await[2..], messages[1..]);
     leader.abort();
 }

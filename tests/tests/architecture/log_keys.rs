@@ -50,7 +50,7 @@ fn after<'a>(tokens: &'a [Token], pattern: &[&str]) -> Vec<&'a [Token]> {
 }
 
 fn string(token: &Token) -> Option<String> {
-    Some(token.text.strip_prefix('"')?.strip_suffix('"')?.to_owned())
+    Some(token.text.strip_circumfix('"', '"')?.to_owned())
 }
 
 /// The macros that log or open a span, each with the number of its arguments before the fields. `level` stands for `$level!` in one of our own macros.

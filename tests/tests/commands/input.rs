@@ -204,7 +204,7 @@ fn ranges_names_the_pools_and_reservations_outside_a_proposed_range() {
     // Even with wider ranges, the pool is reported as full, because each of its addresses is reserved or cooling down.
     let about_pool: Vec<_> =
         wider.lines().filter(|line| line.contains("ServicePool gold") && !line.ends_with(TIED)).collect();
-    assert!(matches!(about_pool[..], [line] if line.starts_with("ServicePool gold is full")), "{wider}");
+    std::assert_matches!(about_pool[..], [line] if line.starts_with("ServicePool gold is full"));
 }
 
 #[test]

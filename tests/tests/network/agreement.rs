@@ -285,7 +285,7 @@ impl Scenario {
                 || (self.is_local(policy)
                     && results.iter().all(|(_, result)| *result == TraceResult::Rejected))
         };
-        let listed = summary.map(|summary| summary.nodes_that_drop.first).unwrap_or_default();
+        let listed = summary.map_or_default(|summary| summary.nodes_that_drop.first);
         assert_eq!(
             listed,
             NODES.into_iter().filter(drops).collect::<Vec<_>>(),

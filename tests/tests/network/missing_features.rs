@@ -115,8 +115,7 @@ async fn a_missing_optional_feature_warns_and_a_missing_required_feature_keeps_t
         until_logged(&mut ours, SERVING).await;
         until_status(READY, "200").await;
         let log = ours.output();
-        assert!(
-            matches!(warnings(&log)[..], [only] if only.contains(expected_without(part).0)),
+        std::assert_matches!(warnings(&log)[..], [only] if only.contains(expected_without(part).0),
             "without {part}: {log}"
         );
         assert!(

@@ -49,8 +49,7 @@ async fn a_user_set_up_by_the_guide_has_access_but_cannot_see_pod_environments()
     let cluster = ExternalControllers::on(server, BINARY, Account::Controllers, &["--page"]).await.unwrap();
     cluster.until_logged(&["serving the web UI"]).await.unwrap();
     let log = cluster.output();
-    let url =
-        log.split_whitespace().find_map(|word| word.strip_prefix("url=")?.strip_suffix("/page/")).unwrap();
+    let url = log.split_whitespace().find_map(|word| word.strip_circumfix("url=", "/page/")).unwrap();
 
     // There is no pod to forward a port to, so the commands use the process's own address.
     let run = |command: &str| {

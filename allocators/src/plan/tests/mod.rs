@@ -171,7 +171,7 @@ fn create_with_one_bad_address_allocates_neither(
         let expected =
             format!("spec.clusterIPs: Invalid value: {list}: failed to allocate IP {bad_address}: {cause}");
         assert_eq!(error.to_string(), expected);
-        assert!(matches!(error, PlanError::Invalid(_)));
+        std::assert_matches!(error, PlanError::Invalid(_));
         assert_eq!(cluster.allocated(), before);
     }
     cluster.delete("owner");

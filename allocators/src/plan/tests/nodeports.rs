@@ -230,7 +230,7 @@ fn update_rejects_a_duplicate_node_port() {
     cluster.create("a", node_port_spec(json!([{"port": 80, "nodePort": 30080}]))).unwrap();
     let twice = json!([{"port": 80, "nodePort": 30080}, {"port": 81, "nodePort": 30080}]);
     let error = cluster.change("a", json!({"ports": twice})).unwrap_err();
-    assert!(matches!(error, PlanError::Invalid(_)), "{error:?}");
+    std::assert_matches!(error, PlanError::Invalid(_));
     assert_eq!(error.to_string(), "spec.ports[1].nodePort: Duplicate value: 30080");
     assert_eq!(cluster.node_ports("a"), [30080]);
 }
@@ -326,7 +326,7 @@ fn create_rejects_an_unavailable_health_check_port(#[case] health_check_port: i3
     let error = cluster
         .create("a", local_policy_spec(json!([{"port": 80, "nodePort": 30080}]), health_check_port))
         .unwrap_err();
-    assert!(matches!(error, PlanError::Invalid(_)));
+    std::assert_matches!(error, PlanError::Invalid(_));
     assert_eq!(
         error.to_string(),
         format!("spec.healthCheckNodePort: Invalid value: {health_check_port}: {cause}")

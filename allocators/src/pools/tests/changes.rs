@@ -400,7 +400,7 @@ impl Model {
                 && own_pool.is_some()
                 && self.verdict((name, tier), *port).is_none()
         };
-        let free = own_pool.map(|pool| self.free_ports(pool)).unwrap_or_default();
+        let free = own_pool.map_or_default(|pool| self.free_ports(pool));
         let is_cooling = |port: &u16| {
             self.cooling_for(*port) == Some(name)
                 && matches!(self.verdict((name, tier), *port), None | Some("PoolFallback"))
@@ -413,7 +413,7 @@ impl Model {
             assert!(is_expected, "{name} got {chosen:?} instead of {expected:?}: {:#?}", self.pools);
         }
         if let Some(port) = chosen {
-            assert!(matches!(self.verdict((name, tier), port), None | Some("PoolFallback")));
+            std::assert_matches!(self.verdict((name, tier), port), None | Some("PoolFallback"));
             self.released.remove(&port);
             self.tracker.set_service(None, Some(&new), self.now);
             self.stored.insert(name, new);

@@ -397,10 +397,7 @@ fn unused_reservations_reports_each_cause(
     tracker.pools.advance(0, &tracker.ledger);
     let web = create(&mut tracker, web_service("a/80/TCP/30011")).unwrap();
     let found = find_unused(&tracker, &web, None);
-    assert!(
-        matches!(&found[..], [unused] if unused.cause == cause && unused.message.contains(message)),
-        "{found:?}"
-    );
+    std::assert_matches!(&found[..], [unused] if unused.cause == cause && unused.message.contains(message));
     assert_eq!(find_unused(&tracker, &web, Some(&web)), []);
 }
 

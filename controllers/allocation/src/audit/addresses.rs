@@ -52,7 +52,7 @@ fn is_consistent(cache: &LedgerCache, key: &ServiceKey) -> bool {
 /// flight may need.
 fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, plan: &mut AuditPlan) {
     let service = cache.service(key);
-    let addresses = service.map(CachedService::addresses).unwrap_or_default();
+    let addresses = service.map_or_default(CachedService::addresses);
     let records_of_own_addresses =
         addresses.iter().filter_map(|ip| cache.record(RecordKind::Address, &ip.to_string()));
     let mut compared: Vec<AddressRecord> = Vec::new();

@@ -131,7 +131,7 @@ impl Record {
             parent: None,
             parent_uid: annotations.and_then(|all| all.get(SERVICE_UID)).map(|uid| uid.as_str().into()),
             managed: false,
-            created: meta.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
+            created: meta.creation_timestamp.as_ref().map_or_default(|time| time.0.as_second()),
             is_being_deleted: meta.deletion_timestamp.is_some(),
             has_finalizer: meta.finalizers.iter().flatten().any(|name| name == IN_USE),
             port: None,

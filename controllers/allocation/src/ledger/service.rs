@@ -68,7 +68,7 @@ impl CachedService {
         Self {
             uid,
             version: version_of(meta),
-            created: meta.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
+            created: meta.creation_timestamp.as_ref().map_or_default(|time| time.0.as_second()),
             is_being_deleted,
             service: key,
             addresses: addresses.into(),
@@ -144,7 +144,7 @@ impl CachedService {
 
     /// The NodePorts that it should have, by name.
     pub(crate) fn node_ports(&self, per_protocol: bool) -> BTreeMap<String, NodePortSpec> {
-        self.port_spec().map(|service| nodeport::of_service(service, per_protocol)).unwrap_or_default()
+        self.port_spec().map_or_default(|service| nodeport::of_service(service, per_protocol))
     }
 }
 

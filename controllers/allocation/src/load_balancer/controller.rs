@@ -237,7 +237,7 @@ impl Reconciler for PoolReconciler {
             };
             let (native_pool, metallb) =
                 (caches.native_pools.get(name).cloned(), caches.metallb_pools.get(name).cloned());
-            let stored = native_pool.as_ref().map(pool::stored_level).unwrap_or_default();
+            let stored = native_pool.as_ref().map_or_default(pool::stored_level);
             let level = *self.levels.lock().entry(name.clone()).or_insert(stored);
             let conditions = pool::conditions(
                 &name.name,

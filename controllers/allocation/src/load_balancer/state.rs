@@ -146,7 +146,7 @@ impl State {
         let (new, class) = (self.caches.services.get(name).cloned(), self.class.clone());
         let is_served = |service: &Service| is_served(service, class.as_deref());
         let remembered = self.caches.ownership.remove(name);
-        let held = remembered.as_ref().map(|ownership| ownership.addresses.clone()).unwrap_or_default();
+        let held = remembered.as_ref().map_or_default(|ownership| ownership.addresses.clone());
         if let Some((new, manager)) = new.as_ref().filter(|(new, _)| is_served(new)) {
             let now = Timestamp::now().as_second();
             let ownership = match old.filter(|old| old.metadata.uid == new.metadata.uid).zip(remembered) {

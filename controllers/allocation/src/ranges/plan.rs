@@ -300,7 +300,7 @@ fn terminating_condition(blocking_ports: &[(u16, String)]) -> DesiredCondition {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    let first = blocking_ports.first().map(|(port, _)| *port).unwrap_or_default();
+    let first = blocking_ports.first().map_or_default(|(port, _)| *port);
     let ports = if blocking_ports.len() == 1 { "node port is" } else { "node ports are" };
     let message = format!(
         "{} {ports} still allocated, starting with {first}, to {}{more}; delete those Services or create another \
@@ -316,7 +316,7 @@ fn is_full(ports: Option<BandFill>) -> bool {
 }
 
 fn full_message(range: &NodePortRange, ports: Option<BandFill>) -> String {
-    let used = ports.map(|ports| ports.upper.used.saturating_add(ports.lower.used)).unwrap_or_default();
+    let used = ports.map_or_default(|ports| ports.upper.used.saturating_add(ports.lower.used));
     format!(
         "Port range {}-{} is full: all of its {used} ports are allocated; create another NodePortRange to make room for new \
          Services (kube-apiserver accepts only ports within its --service-node-port-range)",

@@ -174,7 +174,7 @@ fn band_usage(values: &Availability) -> BandFill {
 /// Reads the level of usage from a pool's `Filling` condition.
 pub(crate) fn recorded_usage_level(conditions: &[Condition]) -> Level {
     let filling = conditions.iter().find(|condition| condition.type_ == FILLING);
-    filling.map(|condition| usage_level_of_reason(&condition.reason)).unwrap_or_default()
+    filling.map_or_default(|condition| usage_level_of_reason(&condition.reason))
 }
 
 /// The level of usage that this reason of the `Filling` condition stands for.

@@ -159,7 +159,7 @@ impl AllocationController {
     fn record_rejection(&self, key: &ServiceKey, uid: &Uid, suspects: &[Value], message: &str) -> Duration {
         let mut all = self.rejections.lock();
         let previous = all.remove(key).filter(|(owner, _)| owner == uid);
-        let mut rejections = previous.map(|(_, rejections)| rejections).unwrap_or_default();
+        let mut rejections = previous.map_or_default(|(_, rejections)| rejections);
         let pause = rejections.record(suspects, message);
         all.insert(key.clone(), (uid.clone(), rejections));
         pause

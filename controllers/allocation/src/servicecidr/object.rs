@@ -37,7 +37,7 @@ impl<'de> Deserialize<'de> for ServiceCidr {
             Value::String(text) => stored::parse(text.as_bytes()).unwrap_or_default(),
             whole => whole,
         };
-        let take = |whole: &mut Value, key: &str| whole.get_mut(key).map(Value::take).unwrap_or_default();
+        let take = |whole: &mut Value, key: &str| whole.get_mut(key).map_or_default(Value::take);
         // `stored::repair` replaces the timestamps that cannot be decoded. The status is taken out first, because our status patch
         // includes the conditions of other clients and must leave them unchanged.
         let status = take(&mut whole, "status");

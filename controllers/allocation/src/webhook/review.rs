@@ -84,7 +84,7 @@ impl Change {
 
     /// The cluster IPs and node ports of `service` that are not in `self.old`.
     pub(super) fn added(&self, service: &Service) -> Vec<pools::Value> {
-        let held = self.old.as_ref().map(values_of).unwrap_or_default();
+        let held = self.old.as_ref().map_or_default(values_of);
         values_of(service).into_iter().filter(|value| !held.contains(value)).collect()
     }
 }

@@ -112,8 +112,7 @@ async fn validate(State(replica): State<Replica>, RawQuery(query): RawQuery, bod
 /// kube-apiserver passes `timeoutSeconds` (1 to 30, by default 10) as `?timeout=10s`.
 fn timeout_from_query(query: Option<&str>) -> Duration {
     let mut pairs = query.unwrap_or_default().split('&');
-    let seconds =
-        pairs.find_map(|pair| pair.strip_prefix("timeout=")?.strip_suffix('s')?.parse::<u64>().ok());
+    let seconds = pairs.find_map(|pair| pair.strip_circumfix("timeout=", 's')?.parse::<u64>().ok());
     Duration::from_secs(seconds.unwrap_or(10).clamp(1, 30))
 }
 

@@ -519,7 +519,7 @@ async fn a_replica_is_not_ready_until_the_cache_is_synced() {
     let (replica, _batcher) = Replica::new(webhook, server_without_crds(), "default", "webhook");
     let body = admission_review("1", &service("shop", &json!({})), None).to_string();
     let result = replica.review(Stage::Mutate, body.as_bytes(), Duration::from_secs(10)).await;
-    assert!(matches!(result, Err(ReviewError::NotReady)), "{result:?}");
+    std::assert_matches!(result, Err(ReviewError::NotReady));
 }
 
 /// The version of the newest listed object would be too low. A newer Service may have been deleted before this replica started, and
@@ -583,7 +583,7 @@ fn an_update_in_a_pool_waits_for_a_recent_claim_and_reuses_the_newer_of_two_clai
 fn outside_the_pools_concurrent_updates_neither_wait_nor_share_a_port() {
     let third = attempt_update_after_claims("other", &[(32000, JUST_NOW), (32001, JUST_NOW)]);
     assert!(!third.must_wait);
-    assert!(matches!(third.decision.chosen[..], [PoolValue::Port(..32000 | 32002..)]));
+    std::assert_matches!(third.decision.chosen[..], [PoolValue::Port(..32000 | 32002..)]);
 }
 
 /// A loop of denied updates leaves many apparent leaks, and one of them could expire during every exchange of claims.

@@ -131,7 +131,7 @@ pub fn after(
             return None;
         }
     }
-    let before = existing.map(|object| object.annotations.clone()).unwrap_or_default();
+    let before = existing.map_or_default(|object| object.annotations.clone());
     let mut annotations = before.without(|key| key == keys::TRIGGER_TIME || key == keys::OVER_CAPACITY);
     if let Some(time) = trigger {
         annotations = annotations.with(keys::TRIGGER_TIME, &rfc3339(time));
@@ -144,8 +144,8 @@ pub fn after(
         version: 0,
         labels: desired.labels.clone(),
         annotations,
-        owners: existing.map(|object| Arc::clone(&object.owners)).unwrap_or_default(),
-        finalizers: existing.map(|object| Arc::clone(&object.finalizers)).unwrap_or_default(),
+        owners: existing.map_or_default(|object| Arc::clone(&object.owners)),
+        finalizers: existing.map_or_default(|object| Arc::clone(&object.finalizers)),
         deleting: false,
         digest,
         ready: desired.addresses().0,

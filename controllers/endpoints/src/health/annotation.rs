@@ -215,7 +215,7 @@ fn resolve_port(port: &Value, slice: &EndpointSlice) -> Option<u16> {
     let mut tcp =
         slice.ports.iter().flatten().filter(|port| port.protocol.as_deref().is_none_or(|name| name == "TCP"));
     let found = tcp.find(|port| {
-        port.name.as_ref() == Some(&text) || text.parse().ok().is_some_and(|number| port.port == Some(number))
+        port.name.as_ref() == Some(&text) || text.parse().is_ok_and(|number| port.port == Some(number))
     });
     found?.port?.try_into().ok()
 }

@@ -106,7 +106,7 @@ fn metadata(meta: &Meta<'_>) -> MetaWire {
         name: meta.name.to_owned(),
         generate_name: meta.generate_name.unwrap_or_default().to_owned(),
         namespace: meta.namespace.to_owned(),
-        uid: meta.uid.map(ToString::to_string).unwrap_or_default(),
+        uid: meta.uid.map_or_default(ToString::to_string),
         resource_version: meta.resource_version.clone().unwrap_or_default(),
         labels: entries(meta.labels),
         annotations: entries(meta.annotations),

@@ -25,8 +25,7 @@ pub(super) async fn find(client: &Client, input: &mut Input) -> Result<(), Fetch
         if let Some(webhook) =
             configuration.webhooks.into_iter().flatten().find(|webhook| webhook.name == WEBHOOK)
         {
-            let namespace =
-                webhook.client_config.service.map(|service| service.namespace).unwrap_or_default();
+            let namespace = webhook.client_config.service.map_or_default(|service| service.namespace);
             enforcer = Enforcer::Webhook { namespace };
         }
         Ok(())

@@ -195,7 +195,7 @@ impl Run<'_> {
                 (!args.all_namespaces).then_some("unaffected Services (-A)"),
             ),
         };
-        let namespace = self.namespace().map(|name| format!(", namespace {name}")).unwrap_or_default();
+        let namespace = self.namespace().map_or_default(|name| format!(", namespace {name}"));
         let omitted = [
             self.namespace().filter(|_| self.client.is_some()).map(|_| "other namespaces (-A)"),
             args.selector.as_ref().map(|_| "Services that --selector does not match"),
@@ -210,8 +210,7 @@ impl Run<'_> {
         let args = self.args;
         let may_have_others = self.has_services || self.client.is_some();
         let namespace = self.namespace().filter(|_| may_have_others);
-        let mut qualifier =
-            namespace.map(|namespace| format!(" in namespace {namespace}")).unwrap_or_default();
+        let mut qualifier = namespace.map_or_default(|namespace| format!(" in namespace {namespace}"));
         let next_step = if args.selector.is_some() && may_have_others {
             qualifier += " that match the selector";
             "check --selector, which matches the Services' own labels"

@@ -370,8 +370,7 @@ impl<'a> Loader<'a> {
 
     /// Loads workloads, NetworkPolicies, the objects that refer to Services, the Namespace, and the Events of health checks.
     async fn load_related(&mut self, namespace: Option<&str>) -> Result<(), FetchError> {
-        let namespace_path =
-            namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
+        let namespace_path = namespace.map_or_default(|namespace| format!("/namespaces/{namespace}"));
         let namespaces =
             namespace.map_or_else(|| Query::list(NAMESPACES), |name| Query::one(NAMESPACES, name));
         let (kinds, queries): (Vec<_>, Vec<_>) = RELATED_RESOURCES

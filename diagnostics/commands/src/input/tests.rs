@@ -310,7 +310,7 @@ fn json_splits_the_same_in_chunks_of_any_size() {
         let (mut splitter, mut pieces) = (JsonSplitter::new(1), Vec::new());
         let steps: Vec<Step> =
             text.as_bytes().chunks(size).map(|chunk| splitter.push(chunk, &mut pieces)).collect();
-        assert!(matches!(steps.last(), Some(Step::Ended(_))));
+        std::assert_matches!(steps.last(), Some(Step::Ended(_)));
         assert_eq!(pieces.len(), 3);
         format!("{pieces:?}")
     };

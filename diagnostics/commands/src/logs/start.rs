@@ -33,8 +33,7 @@ impl Start {
                 let is_optional = line.field("watch").is_some_and(|kind| OPTIONAL_IN_SHADOW.contains(&kind));
                 if line.level <= Level::WARN && !self.is_running && !is_optional {
                     let why = line.field("why").or(line.field("error"));
-                    self.problem =
-                        Some(line.message.clone() + &why.map(|why| format!(": {why}")).unwrap_or_default());
+                    self.problem = Some(line.message.clone() + &why.map_or_default(|why| format!(": {why}")));
                 }
             }
             // The program prints some fatal errors without a time.

@@ -275,7 +275,7 @@ impl<'a> Pods<'a> {
     }
 
     async fn termination_message(&self, name: &str, task: &Task) -> Result<String, PodError> {
-        let node = task.client.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+        let node = task.client.node.as_ref().map_or_default(|node| format!(" on {node}"));
         let pod = format!("pod {name}{node}");
         loop {
             let current = self.api.get(name).await.map_err(request_error("get pods", NEEDS_PODS))?;

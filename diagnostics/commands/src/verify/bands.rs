@@ -310,8 +310,7 @@ impl Bands {
         let mut seen = BTreeSet::new();
         let free = self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0));
         let count = free.filter(|value| seen.insert(*value)).take(HEADROOM).count();
-        let pool =
-            self.selected_pool_name(kind).map(|pool| format!(" in ServicePool {pool}")).unwrap_or_default();
+        let pool = self.selected_pool_name(kind).map_or_default(|pool| format!(" in ServicePool {pool}"));
         (count < HEADROOM).then(|| {
             format!(
                 "fewer than {HEADROOM} {} are free{pool}, which is too few to test their allocation",

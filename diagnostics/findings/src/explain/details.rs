@@ -155,7 +155,7 @@ fn failing_container(
     if let Some(waiting) = &state.waiting {
         let last = status.last_state.as_ref().and_then(|last| last.terminated.as_ref());
         let state = format!("{} in {container}", waiting.reason.as_deref().unwrap_or("Waiting"));
-        let exit = last.map(|terminated| format!(" ({})", describe_exit(terminated))).unwrap_or_default();
+        let exit = last.map_or_default(|terminated| format!(" ({})", describe_exit(terminated)));
         // The message of a crash loop only names its delay.
         let message =
             waiting.message.clone().filter(|_| waiting.reason.as_deref() != Some("CrashLoopBackOff"));

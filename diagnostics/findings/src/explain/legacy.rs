@@ -190,7 +190,7 @@ fn describe_manual(
         summary.message = format!("not mirrored: {cause}");
         return;
     }
-    let subsets = object.subsets.as_deref().map(Vec::as_slice).unwrap_or_default();
+    let subsets = object.subsets.as_deref().map_or_default(Vec::as_slice);
     let in_namespace = snapshot.index.namespace(&service.namespace);
     let mirrors = in_namespace
         .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Mirrors, &service.name));

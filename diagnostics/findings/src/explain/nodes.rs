@@ -63,7 +63,7 @@ impl Node {
     pub(crate) fn failure(&self) -> Option<String> {
         let NodeCondition { status, reason, .. } = self.failed_condition()?;
         let reason = reason.as_deref().filter(|reason| !reason.is_empty());
-        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        let reason = reason.map_or_default(|reason| format!(": {reason}"));
         Some(format!("node {} is not ready (Ready is {status}{reason})", self.metadata.name))
     }
 

@@ -179,7 +179,7 @@ impl<'a> Origins<'a> {
     ) -> Origin {
         let pool = self.pools.pool_of(value).map(ToOwned::to_owned);
         let in_pool = self.in_pool(value, owner);
-        let part_of = pool.as_ref().map(|pool| format!(", part of ServicePool {pool}")).unwrap_or_default();
+        let part_of = pool.as_ref().map_or_default(|pool| format!(", part of ServicePool {pool}"));
         let (position_text, band) = match (&in_pool, location) {
             (Some(in_pool), Location::InRange(_, title)) => {
                 (format!("in {in_pool}, within {title}"), Some(band_name(in_pool)))
@@ -246,7 +246,7 @@ impl<'a> Origins<'a> {
     fn describe_record(&self, ledger: Option<&LedgerSummary>, value: Value) -> String {
         match ledger {
             Some(record) if record.agrees => {
-                let since = record.created.as_ref().map(|time| format!(" since {time}")).unwrap_or_default();
+                let since = record.created.as_ref().map_or_default(|time| format!(" since {time}"));
                 format!("; recorded in {} {}{since}", record.kind, record.name)
             }
             Some(record) => {

@@ -170,7 +170,7 @@ fn explain_managed_slice(
     slice: &Arc<Slice>,
     settings: &Settings,
 ) -> SliceExplanationParts {
-    let name = slice.service().map(ToString::to_string).unwrap_or_default();
+    let name = slice.service().map_or_default(ToString::to_string);
     let mut summary = SliceSummary { state: SliceState::Right, ..describe_slice(slice) };
     let mut findings = Vec::from_iter(nodes::of_slice(snapshot, slice));
     let service = in_namespace.services.get(name.as_str());

@@ -236,7 +236,7 @@ fn message(
         Reason::ConditionNotTrue => cause(),
         Reason::ReadinessGate if node_failure.is_some() => cause(),
         Reason::ReadinessGate => {
-            let unmet_gates = detail.map(|detail| detail.unmet_gates.join(", ")).unwrap_or_default();
+            let unmet_gates = detail.map_or_default(|detail| detail.unmet_gates.join(", "));
             format!("readiness gate {unmet_gates} is not True")
         }
         Reason::Terminating if rules.withdrawn().any(|other| other.name == pod.name) => {

@@ -140,7 +140,7 @@ impl Exit {
         };
         let when = |probe| {
             let age = age(of(probe).filter_map(|failure| failure.time).max(), now);
-            age.map(|age| format!(". That was last reported {age}")).unwrap_or_default()
+            age.map_or_default(|age| format!(". That was last reported {age}"))
         };
         // A kill in the second of the start has ended the previous run.
         let kills = failures.clone().filter(|failure| failure.is_kill && failure.time > self.started_at);

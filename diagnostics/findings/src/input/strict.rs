@@ -131,7 +131,7 @@ pub(crate) fn unknown_fields(written: &Value, round_tripped: &Value) -> Vec<Stri
 /// The fields of `written` that the API type `T` does not have. The result is empty if `written` cannot be decoded as a `T` at all.
 pub(super) fn unknown_fields_of<T: DeserializeOwned + Serialize>(written: &Value) -> Vec<String> {
     let round_tripped = T::deserialize(written).and_then(serde_json::to_value);
-    round_tripped.map(|round_tripped| unknown_fields(written, &round_tripped)).unwrap_or_default()
+    round_tripped.map_or_default(|round_tripped| unknown_fields(written, &round_tripped))
 }
 
 /// Returns the port fields and label fields that are misspelled or misplaced. `template` is the path of the pod template to examine.

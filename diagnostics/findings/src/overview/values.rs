@@ -168,7 +168,7 @@ impl Entries {
                 } else if let Some((left, owner)) = pools.cool_down_of(value, now)
                     && self.0.get(&value).is_none_or(|entry| entry.holding.is_none())
                 {
-                    let owner = owner.map(ToString::to_string).unwrap_or_default();
+                    let owner = owner.map_or_default(ToString::to_string);
                     self.at(value).withheld = Some(("cooling", describe_cool_down(&owner, now + left)));
                 }
             }

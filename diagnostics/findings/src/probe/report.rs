@@ -34,7 +34,7 @@ pub struct ProbeReport {
 pub fn report(snapshot: &Snapshot, settings: &Settings, plan: &Plan, results: Results) -> ProbeReport {
     let mut context = policy_context(snapshot, plan);
     let explanation = explain::service(snapshot, plan.namespace(), plan.name(), settings);
-    context.findings = explanation.map(|explanation| explanation.findings).unwrap_or_default();
+    context.findings = explanation.map_or_default(|explanation| explanation.findings);
     let mut findings = verdict::findings(plan, &results, &context);
 
     let endpoints =

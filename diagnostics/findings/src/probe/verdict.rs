@@ -266,8 +266,7 @@ impl Fault<'_> {
                 ),
             )
         } else if on_port.iter().any(accepts) {
-            let policy =
-                self.policies().map(|names| format!("NetworkPolicy {names} or ")).unwrap_or_default();
+            let policy = self.policies().map_or_default(|names| format!("NetworkPolicy {names} or "));
             problem(
                 Code::TrafficDropped,
                 format!(
@@ -484,10 +483,8 @@ impl Fault<'_> {
             "Other nodes resolve the name, so the failing nodes either cannot reach cluster DNS or have a faulty DNS cache."
                 .to_owned()
         } else {
-            let policy = self
-                .policies()
-                .map(|names| format!(", for example by NetworkPolicy {names}"))
-                .unwrap_or_default();
+            let policy =
+                self.policies().map_or_default(|names| format!(", for example by NetworkPolicy {names}"));
             format!(
                 "Either cluster DNS is down or the queries are dropped{policy}. To find the cause, probe the Service of cluster DNS, usually kube-system/kube-dns."
             )

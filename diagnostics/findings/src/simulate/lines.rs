@@ -30,7 +30,7 @@ pub(super) fn diff(pair: &Pair) -> Vec<String> {
 
 fn identify(endpoint: &Endpoint) -> String {
     let addresses: Vec<String> = endpoint.addresses.iter().map(ToString::to_string).collect();
-    let pod = endpoint.pod().map(|pod| format!(" {pod}")).unwrap_or_default();
+    let pod = endpoint.pod().map_or_default(|pod| format!(" {pod}"));
     format!("{}{pod}", addresses.join(","))
 }
 

@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_log_line_quoted_in_a_field_is_not_parsed_as_a_separate_line() {
         let entries = read(format!("2026-01-01T00:00:00Z  WARN rejected why={JSON:?}"));
-        assert!(matches!(&entries[..], [Ok(line)] if line.field("why") == Some(JSON)), "{entries:?}");
+        std::assert_matches!(&entries[..], [Ok(line)] if line.field("why") == Some(JSON));
     }
 
     #[test]

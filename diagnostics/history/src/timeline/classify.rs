@@ -167,7 +167,7 @@ impl Evidence<'_> {
     fn first_reason(&self) -> String {
         let drain = self.drained_node().map(|node| format!("evicted from Node {node}"));
         let event = self.cause.event.clone().filter(|_| !self.cause.is_new_service);
-        let place = self.disrupted_node().map(|(_, node)| format!(" on Node {node}")).unwrap_or_default();
+        let place = self.disrupted_node().map_or_default(|(_, node)| format!(" on Node {node}"));
         let pod = self.last_pods().find(|pod| pod.why.is_some()).map(|pod| describe_reason(pod) + &place);
         drain.or(event).or(pod).unwrap_or_else(|| "unknown".to_owned())
     }

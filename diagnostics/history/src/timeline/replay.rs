@@ -245,7 +245,7 @@ impl<'a> Replay<'a> {
             }
             if report.is_creation() && self.last_write.is_none() && report.versions.0 == 0 {
                 self.history_start = at;
-                self.first_slice = self.first_slice.or(Some(at).filter(|_| self.counts.is_empty()));
+                self.first_slice = self.first_slice.or(self.counts.is_empty().then_some(at));
             }
             if let Some(before) = before.filter(|_| !self.has_count()) {
                 self.infer_counts(proven_since, report, before);

@@ -65,7 +65,7 @@ impl Tally {
             ServiceState::Unknown => "unknown state",
             _ => &outage.reason,
         };
-        let family = outage.family.as_ref().map(|family| format!("{family}: ")).unwrap_or_default();
+        let family = outage.family.as_ref().map_or_default(|family| format!("{family}: "));
         let is_open = outage.ending == Ending::Ongoing;
         let total = outage.end - outage.start;
         Self {

@@ -24,7 +24,7 @@ impl Suspicions {
             }
             (PORT_UNDECLARED, Some(port)) => {
                 let pod = line.field("pod").map_or_else(|| "a pod".to_owned(), |pod| format!("pod {pod}"));
-                let change = line.field("changed").map(|change| format!(" ({change})")).unwrap_or_default();
+                let change = line.field("changed").map_or_default(|change| format!(" ({change})"));
                 let text = format!("{pod} does not declare port {}{change}", port.trim_end_matches("/TCP"));
                 self.0.entry(port.to_owned()).or_insert((at, text));
             }

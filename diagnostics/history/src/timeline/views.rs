@@ -127,7 +127,7 @@ fn group(rows: &[Row]) -> Row {
             .filter_map(|row| row.starting_until)
             .max()
             .filter(|_| rows.iter().all(only_started)),
-        reasons: rows.first().filter(|_| reason.is_some()).map(|row| row.reasons.clone()).unwrap_or_default(),
+        reasons: rows.first().filter(|_| reason.is_some()).map_or_default(|row| row.reasons.clone()),
         name: format!("{endpoints} pods"),
         node: None,
         reason_period: rows

@@ -68,7 +68,7 @@ pub(crate) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> 
 fn is_allowed_host(host: &str, trusted_hosts: &[String]) -> bool {
     let Ok(authority) = host.parse::<http::uri::Authority>() else { return false };
     let name = authority.host();
-    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
+    let address = name.strip_circumfix('[', ']').unwrap_or(name);
     let known = trusted_hosts.iter().map(String::as_str).chain(["localhost"]);
     address.parse::<std::net::IpAddr>().is_ok()
         || known.into_iter().any(|allowed| name.eq_ignore_ascii_case(allowed))

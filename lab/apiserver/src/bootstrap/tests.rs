@@ -64,9 +64,7 @@ fn a_different_range_is_reported_and_not_applied() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let notices =
         run(&lab.store, &lab.registry, &settings(&["10.200.0.0/16"], 6443), Timestamp::UNIX_EPOCH).unwrap();
-    assert!(
-        matches!(&notices[..], [Notice::RangeDiffers(reported)] if reported.contains("10.96.0.0/12, not"))
-    );
+    std::assert_matches!(&notices[..], [Notice::RangeDiffers(reported)] if reported.contains("10.96.0.0/12, not"));
     assert_eq!(lab.names("", "events"), ["kubernetes.kubernetesdefaultservicecidrinconsistent"]);
     let before = lab.revision();
     let new_settings = settings(&["10.200.0.0/16"], 6443);

@@ -86,7 +86,7 @@ impl Caller {
     /// # Errors
     /// 400 if a group, UID or extra attribute is given without a user name.
     pub(crate) fn impersonated(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
-        let text = |name| headers.get(name).map(|value| lossy(value.as_bytes())).unwrap_or_default();
+        let text = |name| headers.get(name).map_or_default(|value| lossy(value.as_bytes()));
         let mut impersonated = Self { username: text(USER), uid: text(UID), ..Self::new("", &[]) };
         let groups = headers.get_all(GROUP).iter().map(|value| lossy(value.as_bytes()));
         impersonated.groups.extend(groups);

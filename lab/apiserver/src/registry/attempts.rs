@@ -88,7 +88,7 @@ pub(crate) struct ExplicitValues {
 impl ExplicitValues {
     /// Returns the values that are requested in `new` and absent from `old`.
     pub(crate) fn of(new: &Service, old: Option<&Service>) -> Self {
-        let previous = old.map(Self::all).unwrap_or_default();
+        let previous = old.map_or_default(Self::all);
         let mut explicit = Self::all(new);
         explicit.addresses.retain(|address| !previous.addresses.contains(address));
         explicit.ports.retain(|port| !previous.ports.contains(port));

@@ -210,7 +210,7 @@ impl ServiceIndex {
 
     /// Updates the ledger with a Service's addresses.
     fn apply_cluster_ips(&mut self, change: &ObjectChange<'_>) {
-        let before = change.old.map(|old| AddressFields::read(&old.body)).unwrap_or_default();
+        let before = change.old.map_or_default(|old| AddressFields::read(&old.body));
         let after =
             change.new.and_then(|new| AddressFields::deserialize(new).ok()).unwrap_or_default().addresses();
         let before = before.addresses();

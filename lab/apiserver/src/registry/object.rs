@@ -19,7 +19,7 @@ pub(crate) fn meta_number(object: &Value, field: &str) -> Option<i64> {
 /// Returns a string list of the metadata, such as `finalizers`. It is empty if the field is missing.
 pub fn meta_list<'a>(object: &'a Value, field: &str) -> Vec<&'a str> {
     let list = object.get("metadata").and_then(|m| m.get(field)).and_then(Value::as_array);
-    list.map(|list| list.iter().filter_map(Value::as_str).collect()).unwrap_or_default()
+    list.map_or_default(|list| list.iter().filter_map(Value::as_str).collect())
 }
 
 /// Returns the metadata for writing, and creates it if it is missing.

@@ -313,7 +313,7 @@ mod tests {
         let lab = lab(&["10.96.0.0/12"]);
         create(&lab, "a", &json!({"ports": [{"port": 80}], "clusterIP": "10.96.0.60"}));
         lab.remove_unchecked(ADDRESSES.0, ADDRESSES.1, "", "10.96.0.60");
-        assert!(matches!(&run_pass(&lab)[..], [Finding::AddressNotAllocated { .. }]));
+        std::assert_matches!(&run_pass(&lab)[..], [Finding::AddressNotAllocated { .. }]);
         assert_eq!(
             lab.get(ADDRESSES.0, ADDRESSES.1, "", "10.96.0.60").unwrap()["spec"]["parentRef"]["name"],
             json!("a")
@@ -380,10 +380,7 @@ mod tests {
         lab.put_unchecked(ADDRESSES.0, ADDRESSES.1, &address);
         for _ in 0..2 {
             let found = run_pass(&lab);
-            assert!(
-                matches!(&found[..], [Finding::AddressOfAnother { service, .. }] if service.name() == "a"),
-                "{found:?}"
-            );
+            std::assert_matches!(&found[..], [Finding::AddressOfAnother { service, .. }] if service.name() == "a");
         }
         assert_eq!(
             lab.get("", "events", "default", "a.clusteripalreadyallocated").unwrap()["count"],

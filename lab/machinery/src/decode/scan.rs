@@ -89,7 +89,7 @@ mod tests {
         )]
         text: &str,
     ) {
-        assert!(matches!(check(text.as_bytes()), Err(SyntaxError::Invalid(_))));
+        std::assert_matches!(check(text.as_bytes()), Err(SyntaxError::Invalid(_)));
     }
 
     #[rstest]
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_million_brackets_are_rejected_without_a_stack_overflow() {
-        assert!(matches!(check(&vec![b'['; 1_000_000]), Err(SyntaxError::Depth)));
+        std::assert_matches!(check(&vec![b'['; 1_000_000]), Err(SyntaxError::Depth));
         check(&[vec![b'['; 10_000], vec![b']'; 10_000]].concat()).unwrap();
     }
 
@@ -110,10 +110,10 @@ mod tests {
     fn the_container_limit_ignores_brackets_in_strings() {
         let with_containers = |count: usize| format!("[{}]", vec!["{}"; count - 1].join(","));
         check(with_containers(MAX_CONTAINERS).as_bytes()).unwrap();
-        assert!(matches!(
+        std::assert_matches!(
             check(with_containers(MAX_CONTAINERS + 1).as_bytes()),
             Err(SyntaxError::Containers)
-        ));
+        );
         check(format!(r#"["\\", "\"{}"]"#, "[{".repeat(MAX_CONTAINERS)).as_bytes()).unwrap();
     }
 }

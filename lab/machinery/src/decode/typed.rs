@@ -471,7 +471,7 @@ fn is_zero(value: &Value) -> bool {
 /// Returns the value that replaces a null item of a list or map.
 fn zero(ty: &Type) -> Value {
     match ty {
-        Type::Struct(_) => Value::Object(ty.as_struct().map(|s| s.always.clone()).unwrap_or_default()),
+        Type::Struct(_) => Value::Object(ty.as_struct().map_or_default(|s| s.always.clone())),
         Type::List(_) | Type::Map(_) => Value::Null,
         Type::Scalar(scalar, _) => scalar.zero(),
     }

@@ -64,7 +64,7 @@ pub fn track_update(
         }
         return;
     }
-    let stored_entries = || stored.cloned().map(entries::parse_stored).unwrap_or_default();
+    let stored_entries = || stored.cloned().map_or_default(entries::parse_stored);
     let mut managed = match sent {
         _ if reset => Vec::new(),
         Some(sent) if entries_unchanged => entries::parse_stored(sent),

@@ -205,7 +205,7 @@ pub(super) fn build() -> Schemas {
             kind,
             api_version: if group.is_empty() { version } else { leak(&format!("{group}/{version}")) },
             root: Root::BuiltIn(root),
-            zero: Value::Object(structs.get(root).map(|s| s.always.clone()).unwrap_or_default()),
+            zero: Value::Object(structs.get(root).map_or_default(|s| s.always.clone())),
         })
         .collect();
     Schemas { structs, kinds }
@@ -269,9 +269,8 @@ impl Builder<'_> {
         } else {
             Omit::Zero
         };
-        let argument = |mark: &str| {
-            marks.iter().find_map(|m| m.strip_prefix(mark)?.strip_prefix('[')?.strip_suffix(']'))
-        };
+        let argument =
+            |mark: &str| marks.iter().find_map(|m| m.strip_prefix(mark)?.strip_circumfix('[', ']'));
         Field {
             name: leak(name),
             ty,
@@ -327,7 +326,7 @@ fn list_kind(marks: &Marks) -> ListKind {
     if marks.contains(&"set") {
         return ListKind::Set;
     }
-    let keys = marks.iter().find_map(|m| m.strip_prefix("map[")?.strip_suffix(']'));
+    let keys = marks.iter().find_map(|m| m.strip_circumfix("map[", ']'));
     keys.map_or(ListKind::Atomic, |keys| {
         let mut keys: Vec<&'static str> = keys.split(';').collect();
         keys.sort_unstable();

@@ -223,10 +223,7 @@ impl Resolver {
         request.add_query(Query::query(name, kind));
         let Ok(query_bytes) = request.to_vec() else { return Vec::new() };
         let answer = self.query_upstream(&query_bytes).await;
-        answer
-            .and_then(|answer| Message::from_vec(&answer).ok())
-            .map(|answer| answer.answers)
-            .unwrap_or_default()
+        answer.and_then(|answer| Message::from_vec(&answer).ok()).map_or_default(|answer| answer.answers)
     }
 
     async fn query_upstream(&self, query_bytes: &[u8]) -> Option<Vec<u8>> {

@@ -39,7 +39,7 @@ enum DialProtocol {
 
 impl DialRequest {
     fn of(query: &HashMap<String, String>) -> Result<Self, String> {
-        let parameter = |name: &str| query.get(name).map(|text| text.trim()).unwrap_or_default();
+        let parameter = |name: &str| query.get(name).map_or_default(|text| text.trim());
         let (host, request) = (parameter("host").trim_matches(['[', ']']), parameter("request"));
         if host.is_empty() {
             return Err("host is required".to_owned());

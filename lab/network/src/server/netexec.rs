@@ -30,8 +30,8 @@ pub(super) async fn handle_request(server: &ContainerServer, peer: SocketAddr, r
 
 async fn handle_uri(server: &ContainerServer, peer: SocketAddr, request: Request, uri: &Uri) -> Response {
     let query = Query::<HashMap<String, String>>::try_from_uri(uri);
-    let query = query.map(|Query(query)| query).unwrap_or_default();
-    let parameter = |name: &str| query.get(name).map(String::as_str).unwrap_or_default();
+    let query = query.map_or_default(|Query(query)| query);
+    let parameter = |name: &str| query.get(name).map_or_default(String::as_str);
     let requested_status = |default| parse_status(parameter("code"), default);
     match uri.path() {
         "/upload" => upload(server, request).await,

@@ -277,10 +277,10 @@ mod tests {
         for _ in 0..5 {
             replies.push(frame::read(&mut client).await.unwrap().unwrap());
         }
-        assert!(matches!(
+        std::assert_matches!(
             &replies[..2],
             [Frame::SynReply { stream: 1, .. }, Frame::SynReply { stream: 3, .. }]
-        ));
+        );
         assert_eq!(replies[2..], [Frame::Ping(7), data(3, false, b"back"), data(3, true, b"")]);
     }
 
@@ -298,6 +298,6 @@ mod tests {
         for _ in 0..streams.len() {
             last = frame::read(&mut client).await.unwrap().unwrap();
         }
-        assert!(matches!(last, Frame::RstStream { .. }), "{last:?}");
+        std::assert_matches!(last, Frame::RstStream { .. });
     }
 }

@@ -131,7 +131,7 @@ pub fn suggest(
         None => ("List the Services and their endpoints", kubectl("get services,endpointslices")),
     };
     let warning = "The lab has its own CA, so your browser will warn about the certificate.";
-    let link = link.map(|link| format!("\nWeb UI: {link}\n{warning}\n")).unwrap_or_default();
+    let link = link.map_or_default(|link| format!("\nWeb UI: {link}\n{warning}\n"));
     // The commands are pasted together. They have no comments, because an interactive zsh would run those.
     let text = format!(
         "

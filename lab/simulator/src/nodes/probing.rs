@@ -312,7 +312,7 @@ impl ProbeTracker {
 
     /// The name of a container.
     pub(super) fn container_name(&self, container: usize) -> &str {
-        self.containers.get(container).map(|container| container.name.as_str()).unwrap_or_default()
+        self.containers.get(container).map_or_default(|container| container.name.as_str())
     }
 
     /// Returns the observed state of a container.

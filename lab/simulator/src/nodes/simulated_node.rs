@@ -283,7 +283,7 @@ mod tests {
         let settings = Settings { count: 251, ..Settings::default() };
         assert_eq!(simulated_nodes(&settings, both), Err(SettingsError::TooMany(251)));
         let settings = Settings { count: 1, zones: vec!["a b".into()] };
-        assert!(matches!(simulated_nodes(&settings, both), Err(SettingsError::BadZone(..))));
+        std::assert_matches!(simulated_nodes(&settings, both), Err(SettingsError::BadZone(..)));
         let all = simulated_nodes(&Settings { count: 250, ..Settings::default() }, both).unwrap();
         let addresses: BTreeSet<_> = all.iter().flat_map(|simulated| simulated.addresses.clone()).collect();
         assert_eq!(addresses.len(), 500);

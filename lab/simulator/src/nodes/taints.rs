@@ -57,7 +57,7 @@ fn condition<'a>(node: &'a Value, kind: &str) -> Option<&'a str> {
 
 /// The taints of a node.
 pub(super) fn taints_of(node: &Value) -> &[Value] {
-    node.pointer("/spec/taints").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+    node.pointer("/spec/taints").and_then(Value::as_array).map_or_default(Vec::as_slice)
 }
 
 /// Returns whether the node has the out-of-service taint and is not ready.

@@ -89,8 +89,8 @@ fn a_slow_disk_does_not_block_readers() {
         move || store.dry_run(|tx| tx.put(PODS, pod("d", "r", 1)).map(drop))
     });
     let second_write = store.write(|tx| tx.put(PODS, pod("d", "r", 1)));
-    assert!(matches!(dry_run.join().unwrap(), Err(WriteError::Storage(StoreError::Slow))));
-    assert!(matches!(second_write, Err(WriteError::Storage(StoreError::Slow))));
+    std::assert_matches!(dry_run.join().unwrap(), Err(WriteError::Storage(StoreError::Slow)));
+    std::assert_matches!(second_write, Err(WriteError::Storage(StoreError::Slow)));
     assert_eq!(snapshot(&store), before, "reads must not see the uncommitted write");
     assert!(store.failure().unwrap().contains("waiting for a disk write"), "{:?}", store.failure());
     drop(gate_guard);
@@ -113,15 +113,15 @@ async fn a_write_that_the_disk_rejects_has_no_effect() {
         tx.put(PODS, pod("d", "q", 1))?;
         tx.delete(PODS, "d", "p", pod("d", "p", 1))
     });
-    assert!(matches!(rejected, Err(WriteError::Storage(StoreError::Full { .. }))));
+    std::assert_matches!(rejected, Err(WriteError::Storage(StoreError::Full { .. })));
     assert_eq!(snapshot(&store), before);
     assert!(poll!(&mut next_batch).is_pending());
 
     // While the disk is full, the store reports the problem and rejects writes immediately. Reads continue.
     assert!(store.failure().unwrap().contains("no space left"), "{:?}", store.failure());
     let retried = store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
-    assert!(matches!(store.sync().await, Err(StoreError::Failed { .. })));
-    assert!(matches!(retried, Err(WriteError::Storage(_))));
+    std::assert_matches!(store.sync().await, Err(StoreError::Failed { .. }));
+    std::assert_matches!(retried, Err(WriteError::Storage(_)));
     assert_eq!(snapshot(&store), before);
 
     // Once the disk has space again, the store recovers by itself. The disk then holds exactly the acknowledged writes.

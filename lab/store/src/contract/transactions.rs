@@ -105,7 +105,7 @@ fn an_aborted_transaction_changes_nothing(#[values(Backing::Memory, Backing::Dis
         tx.delete(NODES, "", "n", node("n")).unwrap();
         Err::<(), _>("no")
     });
-    assert!(matches!(rejected, Err(WriteError::Aborted("no"))));
+    std::assert_matches!(rejected, Err(WriteError::Aborted("no")));
     assert_eq!(snapshot(&fixture.store), before);
     assert_eq!(fixture.store.dry_run(|tx| tx.put(PODS, pod("d", "r", 1))).unwrap().revision, 4);
     fixture.store.write(|_| Ok::<_, ObjectError>(())).unwrap();
@@ -145,7 +145,7 @@ fn a_panic_in_a_transaction_changes_nothing(#[values(Backing::Memory, Backing::D
 fn an_object_without_a_valid_key_is_rejected(#[case] object: Value, #[case] expected: ObjectError) {
     let fixture = Fixture::new(Backing::Memory);
     let rejected = fixture.store.write(|tx| tx.put(PODS, object));
-    assert!(matches!(rejected, Err(WriteError::Aborted(error)) if error == expected));
+    std::assert_matches!(rejected, Err(WriteError::Aborted(error)) if error == expected);
     assert_eq!(fixture.store.revision(), 1);
 }
 
@@ -168,7 +168,7 @@ fn unknown_resources_and_absent_objects_are_rejected() {
         tx.delete(PODS, "d", "p", pod("d", "p", 1))
     });
     let expected = ObjectError::NotFound { namespace: "d".into(), name: "p".into() };
-    assert!(matches!(rejected, Err(WriteError::Aborted(error)) if error == expected));
+    std::assert_matches!(rejected, Err(WriteError::Aborted(error)) if error == expected);
     assert_eq!(fixture.store.read(|view| view.list(ResourceId(9), None, None).count()), 0);
 }
 
@@ -182,7 +182,7 @@ fn a_closed_store_serves_reads_and_rejects_writes(
     fixture.store.close().unwrap();
     let before = snapshot(&fixture.store);
     let rejected = fixture.store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
-    assert!(matches!(rejected, Err(WriteError::Storage(StoreError::Closed))));
+    std::assert_matches!(rejected, Err(WriteError::Storage(StoreError::Closed)));
     assert_eq!(snapshot(&fixture.store), before);
     fixture.restart();
     assert_eq!(snapshot(&fixture.store).objects, before.objects);

@@ -73,16 +73,16 @@ async fn list_watch_relists_after_falling_behind() {
     let revision =
         |view: &View<'_, RevisionIndex>| view.list(PODS, None, None).next().map(|stored| stored.revision);
     let mut list_watch = ListWatch::new(&fixture.store, PODS, revision);
-    assert!(matches!(list_watch.next().await, Update::Listed(None)));
+    std::assert_matches!(list_watch.next().await, Update::Listed(None));
     fixture.put(PODS, pod("d", "p", 0));
-    assert!(matches!(list_watch.next().await, Update::Events(events) if events[0].revision == 2));
+    std::assert_matches!(list_watch.next().await, Update::Events(events) if events[0].revision == 2);
     for n in 1..9 {
         fixture.put(PODS, pod("d", "p", n));
     }
-    assert!(matches!(list_watch.next().await, Update::Listed(Some(10))));
+    std::assert_matches!(list_watch.next().await, Update::Listed(Some(10)));
     assert!(poll!(Box::pin(list_watch.next())).is_pending(), "listed objects must not produce events");
     fixture.put(PODS, pod("d", "p", 9));
-    assert!(matches!(list_watch.next().await, Update::Events(events) if events.len() == 1));
+    std::assert_matches!(list_watch.next().await, Update::Events(events) if events.len() == 1);
 }
 
 #[rstest]

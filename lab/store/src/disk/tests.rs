@@ -122,7 +122,7 @@ fn opening_a_locked_directory_reports_the_owning_process() {
     let directory = TempDir::new().unwrap();
     let _first = open(directory.path()).unwrap();
     let error = open_error(directory.path());
-    assert!(matches!(error, StoreError::Locked { owner: Some(pid), .. } if pid == std::process::id()));
+    std::assert_matches!(error, StoreError::Locked { owner: Some(pid), .. } if pid == std::process::id());
     assert!(error.to_string().contains("is in use by process"), "{error}");
 }
 
@@ -131,11 +131,9 @@ fn a_path_that_is_not_a_data_directory_is_rejected_unchanged() {
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("notes.txt");
     fs::write(&file, "text").unwrap();
-    assert!(matches!(open_error(&file), StoreError::NotADirectory { .. }));
-    assert!(matches!(open_error(&file.join("below")), StoreError::NotADirectory { .. }));
-    assert!(
-        matches!(open_error(directory.path()), StoreError::NotAStore { found, .. } if found == "notes.txt")
-    );
+    std::assert_matches!(open_error(&file), StoreError::NotADirectory { .. });
+    std::assert_matches!(open_error(&file.join("below")), StoreError::NotADirectory { .. });
+    std::assert_matches!(open_error(directory.path()), StoreError::NotAStore { found, .. } if found == "notes.txt");
     assert_eq!(files(directory.path()), [file]);
     let fresh = directory.path().join("a/b/c");
     put(&open(&fresh).unwrap(), "p", 1);
@@ -172,7 +170,7 @@ fn a_newer_format_is_rejected_and_left_unchanged() {
     bytes[8..12].copy_from_slice(&(FORMAT + 1).to_le_bytes());
     bytes.extend_from_slice(b"more than we know");
     fs::write(&path, &bytes).unwrap();
-    assert!(matches!(open_error(directory.path()), StoreError::NewerFormat { found: 2, known: 1, .. }));
+    std::assert_matches!(open_error(directory.path()), StoreError::NewerFormat { found: 2, known: 1, .. });
     assert_eq!(fs::read(&path).unwrap(), bytes);
 }
 
@@ -206,7 +204,7 @@ async fn a_sync_covers_every_committed_write() {
         assert_eq!(head.synced, store.revision());
     }
     store.close().unwrap();
-    assert!(matches!(store.sync().await, Err(StoreError::Closed)));
+    std::assert_matches!(store.sync().await, Err(StoreError::Closed));
 }
 
 #[test]
@@ -230,7 +228,7 @@ fn objects_of_a_resource_that_is_not_served_are_kept() {
     let directory = directory_after_kill(3);
     let without_pods = StoreOptions::in_memory(["services"]).with_data_dir(directory.path());
     let error = Store::open(&without_pods, NoIndex).err().unwrap();
-    assert!(matches!(error, StoreError::UnknownResource { resource, .. } if resource == "pods"));
+    std::assert_matches!(error, StoreError::UnknownResource { resource, .. } if resource == "pods");
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
     let with_pods = StoreOptions::in_memory(["services", "pods"]).with_data_dir(directory.path());
     assert_eq!(Store::open(&with_pods, NoIndex).unwrap().read(|view| view.stats(ResourceId(1)).objects), 3);
@@ -243,7 +241,7 @@ fn objects_of_a_resource_that_is_not_served_are_kept() {
 fn invalid_resource_names_are_rejected(#[case] names: &[&str]) {
     let directory = TempDir::new().unwrap();
     let options = StoreOptions::in_memory(names.iter().copied()).with_data_dir(directory.path());
-    assert!(matches!(Store::open(&options, NoIndex).err(), Some(StoreError::Options(_))));
+    std::assert_matches!(Store::open(&options, NoIndex).err(), Some(StoreError::Options(_)));
 }
 
 #[test]
@@ -260,13 +258,10 @@ fn a_missing_or_damaged_head_file_is_rejected() {
         }
         fs::write(&path, bytes).unwrap();
         let error = open_error(directory.path());
-        assert!(
-            matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path),
-            "{error}"
-        );
+        std::assert_matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path);
     }
     fs::remove_file(&path).unwrap();
-    assert!(matches!(open_error(directory.path()), StoreError::Corrupted { .. }));
+    std::assert_matches!(open_error(directory.path()), StoreError::Corrupted { .. });
     fs::write(&path, original).unwrap();
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 1);
 }
@@ -279,7 +274,7 @@ fn a_truncated_journal_is_rejected_and_left_unchanged() {
     for length in [original.len() - 1, original.len() * 2 / 3, 1, 0] {
         fs::write(&path, &original[..length]).unwrap();
         let error = open_error(directory.path());
-        assert!(matches!(error, StoreError::LostWrites { answered: 21, .. }), "{error}");
+        std::assert_matches!(error, StoreError::LostWrites { answered: 21, .. });
         assert_eq!(fs::read(&path).unwrap(), original[..length]);
     }
     fs::write(&path, original).unwrap();
@@ -294,7 +289,7 @@ fn an_older_copy_of_the_objects_is_rejected() {
     put(&open(directory.path()).unwrap(), "q", 1);
     fs::remove_dir_all(directory.path().join("objects")).unwrap();
     copy(&older.path().join("objects"), &directory.path().join("objects"));
-    assert!(matches!(open_error(directory.path()), StoreError::LostWrites { found: 2, answered: 3, .. }));
+    std::assert_matches!(open_error(directory.path()), StoreError::LostWrites { found: 2, answered: 3, .. });
 }
 
 /// After a power loss, unsynced writes may be missing, but synced writes must be present. No revision is reused.
@@ -306,7 +301,7 @@ fn after_a_power_cut_only_unsynced_writes_may_be_missing() {
         head.committed = 9;
         head.synced = 7;
     });
-    assert!(matches!(open_error(directory.path()), StoreError::LostWrites { found: 6, answered: 9, .. }));
+    std::assert_matches!(open_error(directory.path()), StoreError::LostWrites { found: 6, answered: 9, .. });
     edit_head(directory.path(), |head| head.synced = 4);
     let store = open(directory.path()).unwrap();
     assert_eq!((contents(&store).len(), store.revision()), (5, 1_000_009));
@@ -322,7 +317,7 @@ fn opening_fails_if_writes_are_missing_and_the_machine_did_not_reboot() {
         assert_eq!(head.boot, boot_id());
         head.committed = 7;
     });
-    assert!(matches!(open_error(directory.path()), StoreError::LostWrites { found: 6, answered: 7, .. }));
+    std::assert_matches!(open_error(directory.path()), StoreError::LostWrites { found: 6, answered: 7, .. });
 }
 
 /// Returns a directory whose database has grown enough to have table files, sealed journals and an active journal.
@@ -352,8 +347,7 @@ fn a_damaged_manifest_is_rejected() {
         bytes[at] ^= 1;
         fs::write(&path, bytes).unwrap();
         let error = open_error(directory.path());
-        assert!(
-            matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path),
+        std::assert_matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path,
             "{at}: {error}"
         );
     }
@@ -369,7 +363,7 @@ fn a_foreign_directory_among_the_keyspaces_is_rejected() {
     let path = directory.path().join("objects/keyspaces/1.bak");
     fs::create_dir(&path).unwrap();
     let error = open_error(directory.path());
-    assert!(matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path), "{error}");
+    std::assert_matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path);
 }
 
 /// A way to damage a file.

@@ -30,7 +30,7 @@ fn flags_override_the_file() {
         (settings.node_name.as_str(), settings.rules.mark, settings.sync_period.as_secs()),
         ("two", 8, 10)
     );
-    assert!(matches!(settings.rules.local_traffic, LocalTraffic::ClusterCidrs(nets) if nets.len() == 2));
+    std::assert_matches!(settings.rules.local_traffic, LocalTraffic::ClusterCidrs(nets) if nets.len() == 2);
     let settings =
         resolve_settings("--hostname-override=N1 --sync-period=1m --detect-local-mode=NodeCIDR", file)
             .unwrap()

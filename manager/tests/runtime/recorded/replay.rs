@@ -18,7 +18,7 @@ pub(crate) type Bindings = BTreeMap<String, Value>;
 
 /// Replaces each `${key}` in the text with the value that is bound to the key.
 pub(crate) fn substitute_text(text: &str, bindings: &Bindings) -> Value {
-    if let Some(key) = text.strip_prefix("${").and_then(|t| t.strip_suffix('}'))
+    if let Some(key) = text.strip_circumfix("${", '}')
         && let Some(value) = bindings.get(key)
     {
         return value.clone();

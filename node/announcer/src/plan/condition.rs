@@ -153,7 +153,7 @@ fn describe(state: &AddressState<'_>, writer: &WritingProcess<'_>) -> Option<(&'
                 Some(Caveat::DirectRouteOnly) => &format!(", {DIRECT_ROUTE_INTERFACE} {OTHER_LINK_HINT}"),
             };
             let rival = rival.map(|host| describe_host(host, "answers for it too", writer));
-            let rival = rival.map(|rival| format!(", but {rival}")).unwrap_or_default();
+            let rival = rival.map_or_default(|rival| format!(", but {rival}"));
             let names = interfaces.join(", ");
             return Some((ANNOUNCED, format!("node {node} announces {address} on {names}{caveat}{rival}")));
         }

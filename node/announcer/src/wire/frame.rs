@@ -281,7 +281,7 @@ impl LinkIdentity {
             target_mac: if operation == ArpOperation::REQUEST { [0; 6] } else { to.0.0 },
             target_ipv4: to.1.octets(),
         };
-        let signature = holder.map(|holder| heartbeat::signature(self.cluster, holder)).unwrap_or_default();
+        let signature = holder.map_or_default(|holder| heartbeat::signature(self.cluster, holder));
         [&ethernet.to_bytes()[..], &arp.to_bytes(), &signature].concat()
     }
 

@@ -18,7 +18,7 @@ impl From<bytes::TryGetError> for Malformed {
 }
 
 fn require(is_valid: bool) -> Result<(), Malformed> {
-    is_valid.then_some(()).ok_or(Malformed)
+    is_valid.ok_or(Malformed)
 }
 
 /// Removes and returns the first `N` bytes of `input`.

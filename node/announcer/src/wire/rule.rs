@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use service_netlink::attributes::{Bytes, address_bytes};
+use service_netlink::attributes::address_bytes;
 use service_netlink::expressions::Operator::{self, Different, Equal};
 use service_netlink::expressions::{Expr, Header, REG1, RawVerdict, SetRef, ct, meta};
 
@@ -49,7 +49,11 @@ impl Rule {
     }
 
     pub(super) fn mask(&mut self, mask: &[u8]) -> &mut Self {
-        self.push(Expr::Bitwise { reg: REG1, mask: mask.into(), xor: std::iter::repeat_n(0, mask.len()).collect() })
+        self.push(Expr::Bitwise {
+            reg: REG1,
+            mask: mask.into(),
+            xor: std::iter::repeat_n(0, mask.len()).collect(),
+        })
     }
 
     pub(super) fn compare(&mut self, operator: Operator, value: &[u8]) -> &mut Self {

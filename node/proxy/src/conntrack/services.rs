@@ -29,9 +29,7 @@ fn rank(mode: Mode, frontend: FrontendAddress, service: &ServiceInfo, slices: Op
     };
     Rank {
         is_external: !matches!(frontend, FrontendAddress::Address(ip, _) if service.cluster_ips.contains(&ip)),
-        outcome: port
-            .map(|port| outcome_from_outside(mode, service, slices, port, family))
-            .unwrap_or_default(),
+        outcome: port.map_or_default(|port| outcome_from_outside(mode, service, slices, port, family)),
         created: service.created,
     }
 }
@@ -57,9 +55,9 @@ impl UdpServices {
     /// when it gets its first endpoints, because earlier flows have entries without NAT.
     pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
         let mode = self.mode;
-        let new_frontends = service.map(|service| frontends(mode, service, slices)).unwrap_or_default();
+        let new_frontends = service.map_or_default(|service| frontends(mode, service, slices));
         self.claim(key, new_frontends, |frontend| {
-            service.map(|service| rank(mode, frontend, service, slices)).unwrap_or_default()
+            service.map_or_default(|service| rank(mode, frontend, service, slices))
         });
     }
 

@@ -85,8 +85,7 @@ impl Detector {
         self.handles
             .iter()
             .find(|(candidate, _)| *candidate == family)
-            .map(|(_, handles)| *handles)
-            .unwrap_or_default()
+            .map_or_default(|(_, handles)| *handles)
     }
 
     /// Checks legacy iptables for the canary, a chain that kube-proxy creates when it starts.

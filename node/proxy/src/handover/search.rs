@@ -175,7 +175,7 @@ async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
         let mut response = String::new();
         stream.take(RESPONSE_LIMIT).read_to_string(&mut response).await?;
         let parts = response.split_once("\r\n\r\n").filter(|(head, _)| !head.contains(IDENTITY));
-        Ok(parts.map(|(_, body)| body.to_owned()).unwrap_or_default())
+        Ok(parts.map_or_default(|(_, body)| body.to_owned()))
     };
     timeout(REQUEST_TIMEOUT, exchange).await?
 }

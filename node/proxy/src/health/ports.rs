@@ -117,7 +117,7 @@ impl HealthPorts {
     ) -> Result<(), (SocketAddr, io::Error)> {
         self.failed.remove(service);
         let listen_addresses =
-            desired.as_ref().map(|desired| listen_addresses(desired, addresses)).unwrap_or_default();
+            desired.as_ref().map_or_default(|desired| listen_addresses(desired, addresses));
         // As in kube-proxy 1.34, a port that is open on all addresses responds in both families, even for a single-stack Service.
         let is_single_stack = desired.as_ref().is_some_and(|desired| desired.endpoints.len() == 1);
         let is_dual_stack = |address: SocketAddr| is_single_stack && address.ip().is_unspecified();

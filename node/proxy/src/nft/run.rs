@@ -235,7 +235,7 @@ mod tests {
     #[case::no_module(errno::ENOENT, nat_chain(), "CONFIG_NFT_NAT")]
     fn a_feature_that_the_kernel_lacks_is_named(#[case] code: i32, #[case] step: Op, #[case] name: &str) {
         let error = kernel_error(code, &[step]);
-        assert!(matches!(error, RunError::Unsupported { .. }), "{error:?}");
+        std::assert_matches!(error, RunError::Unsupported { .. });
         assert!(error.to_string().contains(name), "{error}");
         assert!(!error.needs_resync(), "a missing feature must not trigger a resync");
     }
@@ -279,9 +279,9 @@ mod tests {
 
     #[test]
     fn other_kernel_errors_are_classified() {
-        assert!(matches!(kernel_error(errno::EPERM, &[Op::AddTable]), RunError::PermissionDenied(_)));
+        std::assert_matches!(kernel_error(errno::EPERM, &[Op::AddTable]), RunError::PermissionDenied(_));
         let add = [Op::AddContainer(Container::ServiceIps)];
         assert!(kernel_error(errno::EEXIST, &add).needs_resync());
-        assert!(matches!(kernel_error(22, &add), RunError::Rejected { .. }));
+        std::assert_matches!(kernel_error(22, &add), RunError::Rejected { .. });
     }
 }

@@ -460,7 +460,7 @@ fn only_the_chain_of_a_local_endpoint_marks_hairpin_traffic() {
     let (table, mark) = (fixture.table(RuleLayout::KubeProxy), Statement::Mark(fixture.settings.mark));
     let endpoints = table.chains().filter(|chain| names::of_endpoint(&chain.name));
     let marking: Vec<_> = endpoints.filter(|chain| chain.rules[0].statements.contains(&mark)).collect();
-    assert!(matches!(marking[..], [chain] if chain.name.ends_with("10.7.0.2/8080")), "{marking:?}");
+    std::assert_matches!(marking[..], [chain] if chain.name.ends_with("10.7.0.2/8080"));
 }
 
 #[test]

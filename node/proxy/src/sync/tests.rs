@@ -265,7 +265,7 @@ fn a_table_that_another_process_changed_is_reread_and_repaired() {
     fixture.set_service(2, 1);
     fixture.syncer.kernel.simulates_interference = true;
     let report = fixture.settle();
-    assert!(matches!(report.stopped, Some(RunError::Conflict { .. })));
+    std::assert_matches!(report.stopped, Some(RunError::Conflict { .. }));
     assert_eq!(fixture.service_chain_count(), 4);
     assert!(!fixture.syncer.resync().unwrap());
     fixture.syncer.kernel.generation += 1;

@@ -91,8 +91,9 @@ fn objects_missing_from_a_relist_are_removed() {
     cluster.on_slice(WatchEvent::Object(slice("web-1", Some("web"), &["10.1.0.1"])));
     cluster.on_service(WatchEvent::Object(service(&json!({"clusterIPs": ["10.0.0.1"]}))));
     assert!(cluster.on_slice(WatchEvent::ListStarted).is_empty());
-    assert!(
-        cluster.on_slice(WatchEvent::Object(slice("web-2", Some("web"), &["10.1.0.2"]))).services.len() == 1
+    assert_eq!(
+        cluster.on_slice(WatchEvent::Object(slice("web-2", Some("web"), &["10.1.0.2"]))).services.len(),
+        1
     );
     assert_eq!(names(&cluster.on_slice(WatchEvent::ListEnded)), ["demo/web"]);
     let remaining: Vec<_> =

@@ -140,10 +140,7 @@ fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: 
     request(&network.client, "10.96.0.6:80");
     let listing = list_table(&network.node, "ip");
     let clients: Vec<_> = listing.lines().filter(|line| line.contains("10.7.0.9")).collect();
-    assert!(
-        matches!(clients[..], [line] if line.contains("expires 1h") || line.contains("expires 2h")),
-        "{clients:?}"
-    );
+    std::assert_matches!(clients[..], [line] if line.contains("expires 1h") || line.contains("expires 2h"));
 }
 
 /// Opens one connection along each kind of path. Each connection must arrive with the right source address.

@@ -100,7 +100,7 @@ fn a_table_of_an_unknown_program_is_left_unchanged() {
         let fixture = web_fixture();
         let report = syncer.step(fixture.inputs(), Instant::now());
         let error = report.stopped.expect("the sync must fail, because the table belongs to another program");
-        assert!(matches!(error, RunError::Foreign { .. }), "{error}");
+        std::assert_matches!(error, RunError::Foreign { .. });
         assert!(error.to_string().contains("\"mine\""), "{error}");
         assert!(syncer.clean_up().is_err(), "the cleanup must not remove the table");
     });

@@ -197,11 +197,7 @@ fn select_context(
 
 fn origins(sources: &[(&Path, Kubeconfig)], context: &Context) -> Origins {
     let first_file = |defines: &dyn Fn(&Kubeconfig) -> bool| {
-        sources
-            .iter()
-            .find(|(_, source)| defines(source))
-            .map(|(file, _)| file.to_path_buf())
-            .unwrap_or_default()
+        sources.iter().find(|(_, source)| defines(source)).map_or_default(|(file, _)| file.to_path_buf())
     };
     let user = context.user.as_deref().unwrap_or_default();
     Origins {

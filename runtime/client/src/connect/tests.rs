@@ -137,7 +137,7 @@ async fn waiting_for_a_silent_server_times_out() {
     let client =
         client(Config::new(url.parse().unwrap()), Source::default(), ClientHooks::default()).await.unwrap();
     let error = wait_for_server(&client, &url).await.unwrap_err();
-    assert!(matches!(error, ClusterError::Silent { .. }), "{error}");
+    std::assert_matches!(error, ClusterError::Silent { .. });
 }
 
 #[test]
@@ -515,7 +515,7 @@ async fn valid_credentials_are_replaced_only_by_ones_that_the_server_accepts() {
 
     write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), false, &new), "c");
     let too_early = follow::needs_new_session(&mut source, Timestamp::now()).await;
-    assert!(matches!(too_early, Err(ClusterError::Refused { .. })), "{too_early:?}");
+    std::assert_matches!(too_early, Err(ClusterError::Refused { .. }));
     std::fs::write(&accepted_token_file, &new).unwrap();
     assert!(follow::needs_new_session(&mut source, Timestamp::now()).await.unwrap());
 }

@@ -259,7 +259,7 @@ mod tests {
             );
         }
         let whole = of_text(r#"{"metadata":{"name":"a\n","resourceVersion":"8"}}"#);
-        assert!(matches!(&whole.read, Read::Whole(pod) if pod.metadata.name == "a\n"), "{whole:?}");
+        std::assert_matches!(&whole.read, Read::Whole(pod) if pod.metadata.name == "a\n");
     }
 
     #[test]

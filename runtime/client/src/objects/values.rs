@@ -71,7 +71,7 @@ impl From<&str> for Time {
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Option::<String>::deserialize(deserializer)?.as_deref().map(Self::from).unwrap_or_default())
+        Ok(Option::<String>::deserialize(deserializer)?.as_deref().map_or_default(Self::from))
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn current_version(
     path: &str,
     field_selector: Option<&str>,
 ) -> Result<String, WatchError> {
-    let selector = field_selector.map(|selector| format!("fieldSelector={selector}&")).unwrap_or_default();
+    let selector = field_selector.map_or_default(|selector| format!("fieldSelector={selector}&"));
     list_version(
         &with_timeout(CHEAP_REQUEST_TIMEOUT, page(client, &format!("{path}?{selector}limit=1"), JSON))
             .await?,

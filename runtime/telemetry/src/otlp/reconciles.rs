@@ -225,7 +225,7 @@ mod tests {
             write_span_id,
             "the span should have the ID from the request's traceparent header"
         );
-        assert!(matches!(spans[0].status, Status::Error { .. }));
+        std::assert_matches!(spans[0].status, Status::Error { .. });
         for span in &spans[1..] {
             assert_eq!(span.parent_span_id, spans[0].span_context.span_id());
             assert_ne!(span.span_context.span_id(), spans[0].span_context.span_id());

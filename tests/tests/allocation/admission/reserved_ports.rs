@@ -183,7 +183,7 @@ async fn ties_that_match_no_port_get_a_warning(client: &Client) {
     let response =
         send(client, "POST", &services_path("default"), &service("traefik", &traefik_spec())).await;
     let expected = format!("30560 is for port http, 30561 {TRAEFIK_MISMATCH}");
-    assert!(matches!(&response.warnings()[..], [only] if only.contains(&expected)), "{response:?}");
+    std::assert_matches!(&response.warnings()[..], [only] if only.contains(&expected));
     assert_eq!(response.code, 201);
 }
 

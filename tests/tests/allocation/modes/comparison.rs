@@ -280,7 +280,7 @@ impl Labs {
 
     /// Whether a rejection quotes an address or port that the `transaction` lab chose while it handled the rejected request.
     fn quotes_new_choice(&self, name: &str, status: &Value) -> bool {
-        let stored = self.stored.get(name).map(values).unwrap_or_default();
+        let stored = self.stored.get(name).map_or_default(values);
         let quoted = VALUE.find_iter(status["message"].as_str().unwrap());
         quoted
             .map(|found| found.as_str().to_owned())

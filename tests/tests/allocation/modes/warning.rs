@@ -29,6 +29,6 @@ async fn pending_services_cause_one_warning_that_names_the_flag() {
     })
     .await;
     let warnings: Vec<&str> = log.lines().filter(|line| line.contains(FLAG)).collect();
-    assert!(matches!(warnings[..], [line] if line.contains("WARN") && line.contains("pending-")), "{log}");
+    std::assert_matches!(warnings[..], [line] if line.contains("WARN") && line.contains("pending-"));
     lab.stop().await.unwrap();
 }

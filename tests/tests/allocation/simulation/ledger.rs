@@ -394,7 +394,7 @@ impl Invariants for AllocationInvariants {
         }
         let changed = match (change.resource, &change.new) {
             ("services", Some(new)) => {
-                let held = change.old.as_deref().map(allocations).unwrap_or_default();
+                let held = change.old.as_deref().map_or_default(allocations);
                 allocations(new).into_iter().filter(|allocation| !held.contains(allocation)).collect()
             }
             _ => vec![(change.resource, change.key.clone())],

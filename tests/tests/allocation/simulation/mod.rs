@@ -166,7 +166,7 @@ fn no_seed_breaks_an_invariant() {
         }
     });
     let failures = failures.into_inner();
-    let faults_assignment = env::var(FAULTS).map(|faults| format!("{FAULTS}={faults} ")).unwrap_or_default();
+    let faults_assignment = env::var(FAULTS).map_or_default(|faults| format!("{FAULTS}={faults} "));
     for (seed, failure) in &failures {
         println!("seed {seed}: {failure}");
         println!(

@@ -99,7 +99,7 @@ fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
     let Some(service) = objects.get("services", key) else { return Some(Addresses::new()) };
     let Some(selector) = service["spec"]["selector"].as_object() else {
         let mirrored =
-            || objects.get("endpoints", key).map(|endpoints| listed_addresses(endpoints)).unwrap_or_default();
+            || objects.get("endpoints", key).map_or_default(|endpoints| listed_addresses(endpoints));
         return (resource == "endpointslices").then(mirrored);
     };
     let selected = objects.all("pods").map(|(_, pod)| pod).filter(|pod| {
@@ -230,8 +230,8 @@ impl Published {
         change: &Change,
         service: &str,
     ) -> Result<(), String> {
-        let [old, new] = [&change.old, &change.new]
-            .map(|object| object.as_deref().map(listed_addresses).unwrap_or_default());
+        let [old, new] =
+            [&change.old, &change.new].map(|object| object.as_deref().map_or_default(listed_addresses));
         let key = |address: &String| (change.resource, service.to_owned(), address.clone());
         for address in old.keys().filter(|address| !new.contains_key(*address)) {
             if let Some(states) = self.pod_states.get(address).filter(|states| states.last() == Some(&None))

@@ -69,7 +69,7 @@ async fn stored_objects_and_errors_agree() {
                 let reply = identity(&api.write(&create).await.unwrap());
                 assert_eq!([ContentType::of(&create.body), api.content_type()], [encoding; 2]);
                 let exists = api.write(&create).await.unwrap_err();
-                assert!(matches!(exists, RequestError::Exists(_)), "{exists}");
+                std::assert_matches!(exists, RequestError::Exists(_));
                 let (_, created) = server.client.get(&path).await.unwrap();
                 assert_eq!(reply, identity(&serde_json::from_value(created["metadata"].clone()).unwrap()));
                 if kind == ObjectKind::Slices {
@@ -86,7 +86,7 @@ async fn stored_objects_and_errors_agree() {
                         Slice { version: 1, ..slice(&created) },
                         Slice { uid: "other".into(), ..slice(&created) },
                     ] {
-                        assert!(matches!(update(stale).await, Err(RequestError::Conflict(_))));
+                        std::assert_matches!(update(stale).await, Err(RequestError::Conflict(_)));
                     }
                 }
                 stored.push((without_generated_metadata(created), exists));

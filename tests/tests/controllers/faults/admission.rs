@@ -168,7 +168,7 @@ async fn a_slice_stays_until_its_replacement_is_stored(#[case] removes_selector:
     let remaining = Arc::clone(&rejections);
     let cluster = cluster(move |request| {
         let rejects = is_slice_request(request, "CREATE")
-            && remaining.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1)).is_ok();
+            && remaining.try_update(SeqCst, SeqCst, |count| count.checked_sub(1)).is_ok();
         if rejects { Verdict::Deny(403) } else { Verdict::Allow }
     })
     .await;

@@ -101,7 +101,7 @@ async fn the_default_flags_need_no_crds_and_only_the_role_view() {
     let list = Command::new(BINARY).args(["logs", "--outages", "run.log"]).current_dir(&dir).output().await;
     assert!(String::from_utf8_lossy(&list.unwrap().stdout).contains("without access to Nodes"), "{text}");
     let outages = Log::read(text.clone(), &server.namespace, None).outages();
-    assert!(matches!(&outages["web"][..], [outage] if outage.reason == "OOMKilled"), "{outages:?}");
+    std::assert_matches!(&outages["web"][..], [outage] if outage.reason == "OOMKilled");
 
     let requests = proxy.requests();
     assert!(requests.iter().all(|request| ["get", "list", "watch"].contains(&request.verb)), "{requests:?}");

@@ -50,10 +50,8 @@ impl Rig {
         let series = format!(r#"service_controller_service_down{{namespace="{namespace}",service=""#);
         eventually(&format!("series for exactly {expected:?}"), async || {
             let (_, metrics) = self.controllers.get_from_controllers("/metrics", None).await.unwrap();
-            let mut down: Vec<&str> = metrics
-                .lines()
-                .filter_map(|line| line.strip_prefix(&series)?.strip_suffix("\"} 1"))
-                .collect();
+            let mut down: Vec<&str> =
+                metrics.lines().filter_map(|line| line.strip_circumfix(&series, "\"} 1")).collect();
             down.sort_unstable();
             (down == expected).then_some(())
         })

@@ -173,7 +173,7 @@ impl Experiment {
         for server in &self.servers {
             let (code, _) =
                 server.client.call("DELETE", &format!("{collection}/{name}"), &Value::Null).await.unwrap();
-            assert!(matches!(code, 200 | 404), "{code}");
+            std::assert_matches!(code, 200 | 404);
         }
         object.stored = None;
     }

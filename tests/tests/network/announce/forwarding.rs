@@ -357,10 +357,7 @@ async fn a_kernel_that_cannot_reject_packets_forwards_connections_and_warns_once
     first.assert_alive();
     let log = announcer.output();
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("CONFIG_NFT")).collect();
-    assert!(
-        matches!(warnings[..], [warning] if warning.contains("WARN") && warning.contains("REJECT")),
-        "{log}"
-    );
+    std::assert_matches!(warnings[..], [warning] if warning.contains("WARN") && warning.contains("REJECT"));
 }
 
 #[tokio::test]

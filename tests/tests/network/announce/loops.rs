@@ -275,5 +275,5 @@ async fn a_node_whose_kernel_rejects_the_rules_against_loops_announces_without_f
     assert_eq!(round_trip(&first, 1).unwrap_err().kind(), ErrorKind::ConnectionReset);
     let log = announcer.output();
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("established connections")).collect();
-    assert!(matches!(warnings[..], [warning] if warning.contains("WARN")), "{log}");
+    std::assert_matches!(warnings[..], [warning] if warning.contains("WARN"));
 }

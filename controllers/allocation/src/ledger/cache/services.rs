@@ -182,8 +182,8 @@ impl LedgerCache {
 
         let old_ports = old.and_then(CachedService::port_spec);
         let new_ports = new.and_then(CachedService::port_spec);
-        let old_addresses = old.map(CachedService::addresses).unwrap_or_default();
-        let new_addresses = new.map(CachedService::addresses).unwrap_or_default();
+        let old_addresses = old.map_or_default(CachedService::addresses);
+        let new_addresses = new.map_or_default(CachedService::addresses);
         self.tracker.set_service(old_ports, new_ports, now);
         self.tracker.move_addresses(key, old_addresses, new_addresses, now);
         self.update_unbound(old_addresses.iter().chain(new_addresses).copied());

@@ -26,7 +26,7 @@ impl LedgerCache {
         let may_violate =
             self.service(key).filter(|cached| !self.pools().is_empty() || !cached.ports().is_empty());
         let Some(cached) = may_violate else { return Vec::new() };
-        let labels = cached.labels.as_ref().map(PackedLabels::unpack).unwrap_or_default();
+        let labels = cached.labels.as_ref().map_or_default(PackedLabels::unpack);
         self.policy(now).check(key, &labels, self.namespaces.labels.get(key.namespace()), cached.values())
     }
 

@@ -121,5 +121,5 @@ pub(crate) fn metallb_pool_patch(pool: &IPAddressPool, usage: &Usage) -> Option<
 
 /// Reads the level of usage from a LoadBalancerPool's status.
 pub(crate) fn stored_level(pool: &LoadBalancerPool) -> Level {
-    pool.status.as_ref().map(|status| recorded_usage_level(&status.conditions)).unwrap_or_default()
+    pool.status.as_ref().map_or_default(|status| recorded_usage_level(&status.conditions))
 }

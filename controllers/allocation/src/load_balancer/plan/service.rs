@@ -253,7 +253,7 @@ fn pool_annotations(pool: Option<(PoolKind, String)>) -> Value {
 }
 
 fn other_controller_message(manager: Option<&str>) -> String {
-    let name = manager.map(|manager| format!(" (field manager {manager:?})")).unwrap_or_default();
+    let name = manager.map_or_default(|manager| format!(" (field manager {manager:?})"));
     format!(
         "another controller{name} writes this Service's status; stop that controller, or give each controller a loadBalancerClass"
     )

@@ -218,7 +218,7 @@ impl Input<'_> {
     /// Describes the values that the response sets and those that the request adds, for the log.
     fn describe(&self, service: &Service, chosen: &[Value]) -> Vec<ChosenValue> {
         let policy = self.cache.policy(self.now);
-        let stored = self.change.old.as_ref().map(values_of).unwrap_or_default();
+        let stored = self.change.old.as_ref().map_or_default(values_of);
         let with_pool = |mut description: Allocated| {
             let value = description.subject.value;
             if stored.contains(&value) {
@@ -278,7 +278,7 @@ const fn wait_reason_for_shortage(shortage: &Shortage) -> WaitReason {
 }
 
 fn exhausted_pools(shortage: Option<&Shortage>) -> Vec<String> {
-    shortage.map(|shortage| shortage.pools.clone()).unwrap_or_default()
+    shortage.map_or_default(|shortage| shortage.pools.clone())
 }
 
 /// Sets the node ports that `requested` leaves unset.

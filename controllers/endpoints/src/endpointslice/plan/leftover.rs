@@ -60,7 +60,7 @@ fn keeps_all_pods(service: &Service) -> bool {
 
 /// Whether a user must have written an endpoint that names a pod. A controller always writes the pod's UID and the pod's own address.
 fn is_hand_written(index: &Index, service: &Service, endpoint: &Endpoint) -> bool {
-    let uid = endpoint.target.as_ref().map(Target::uid).unwrap_or_default();
+    let uid = endpoint.target.as_ref().map_or_default(Target::uid);
     let pod = endpoint.pod().and_then(|name| index.namespace(&service.namespace)?.pods.get(name));
     let is_overwritten = pod.is_some_and(|(pod, _)| {
         pod.uid == uid && endpoint.addresses.iter().any(|address| !pod.ips.contains(address))

@@ -186,7 +186,7 @@ fn keep_reused_addresses(drafts: &mut [&mut Draft], remaining: &mut VecDeque<End
         draft_by_address.extend(stored.map(|endpoint| (endpoint.addresses.clone(), index)));
     }
     for endpoint in std::mem::take(remaining) {
-        match draft_by_address.get(&endpoint.addresses).map(|index| &mut drafts[*index]) {
+        match draft_by_address.get(&endpoint.addresses).map(|index| &mut *drafts[*index]) {
             Some(draft) if draft.has_shrunk() => {
                 Arc::make_mut(&mut draft.endpoints).push(endpoint);
                 draft.action = Action::Write;

@@ -164,8 +164,8 @@ impl Page {
             self.heading("PORTS");
             let row = |entry: &PortSummary| {
                 let target = entry.target_port.as_deref().map(|target| format!(" -> {target}"));
-                let node = entry.node_port.map(|port| port.to_string()).unwrap_or_default();
-                let origin = entry.origin.as_ref().map(short_origin).unwrap_or_default();
+                let node = entry.node_port.map_or_default(|port| port.to_string());
+                let origin = entry.origin.as_ref().map_or_default(short_origin);
                 let name = if entry.name.is_empty() { "-" } else { &entry.name };
                 let port = format!("{}/{}{}", entry.port, entry.protocol, target.unwrap_or_default());
                 vec![plain(name), plain(port), plain(node), plain(origin)]

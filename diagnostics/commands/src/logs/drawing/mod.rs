@@ -251,7 +251,7 @@ const fn mark(kind: ChangeKind) -> Option<Cell> {
 }
 
 fn count_label(counts: &ReadyCount, highest: u32) -> String {
-    let family = counts.family.as_ref().map(|family| format!(" {family}")).unwrap_or_default();
+    let family = counts.family.as_ref().map_or_default(|family| format!(" {family}"));
     if highest < 10 { format!("ready{family}") } else { format!("ready{family} (█ = {highest})") }
 }
 

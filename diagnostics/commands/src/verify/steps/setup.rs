@@ -30,11 +30,8 @@ pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
         if tests_controller || survey.bands.is_full(kind) {
             ensure_allocatable(run, survey, kind).await?;
         }
-        let pool = survey
-            .bands
-            .selected_pool_name(kind)
-            .map(|pool| format!(", ServicePool {pool}"))
-            .unwrap_or_default();
+        let pool =
+            survey.bands.selected_pool_name(kind).map_or_default(|pool| format!(", ServicePool {pool}"));
         lines.push(format!(
             "{}{pool}: allocated by {}",
             kind.noun(),

@@ -270,7 +270,7 @@ fn a_service_is_broken_if_no_working_backend_gets_its_traffic(
     let service = explain::service(&snapshot, "default", "web", &Settings::default()).unwrap();
     let first = service.findings.iter().find(|found| found.fix.is_some());
     let (label, fragment) = expected.split_once(": ").unwrap_or_default();
-    assert_eq!(first.map(|found| format!("{} {}", found.severity, found.reason)).unwrap_or_default(), label);
+    assert_eq!(first.map_or_default(|found| format!("{} {}", found.severity, found.reason)), label);
     assert!(first.is_none_or(|found| found.message.contains(fragment)), "{first:?}");
     let pod = explain::pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
     assert_eq!(pod.findings.iter().any(|found| found.reason == "NotReady"), edits.contains(&UNREADY));

@@ -98,7 +98,7 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
     let (label, fragment) = expected.split_once(": ").unwrap_or((expected, ""));
     let first = report.findings.first();
     assert_eq!(
-        first.map(|found| format!("{} {}", found.severity, found.code)).unwrap_or_default(),
+        first.map_or_default(|found| format!("{} {}", found.severity, found.code)),
         label,
         "{report:#?}"
     );

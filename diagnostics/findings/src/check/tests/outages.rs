@@ -15,7 +15,7 @@ const EVENT: &str = "{apiVersion: v1, kind: Event, metadata: {name: e, namespace
 fn assert_summary(objects: &str, expected: &str) {
     let report = report(objects, "");
     let cause = report.outage_causes().remove("default/web");
-    assert_eq!(cause.map(|cause| cause.summary).unwrap_or_default(), expected, "{report:#?}");
+    assert_eq!(cause.map_or_default(|cause| cause.summary), expected, "{report:#?}");
 }
 
 #[rstest]
@@ -148,7 +148,7 @@ fn an_unready_pod_adds_only_what_holds_now_and_the_log_lacks(
     let objects = [pod].into_iter().chain(events).collect::<Vec<_>>().join("\n");
     let report =
         check(&input(Subject::All, &objects, "").finish(600), &Scope::default(), &Settings::default());
-    let summary = report.outage_causes().remove("default/web").map(|cause| cause.summary).unwrap_or_default();
+    let summary = report.outage_causes().remove("default/web").map_or_default(|cause| cause.summary);
     assert_eq!(summary.trim_start_matches("Pod web-5d-x: "), expected, "{report:#?}");
     let is_quoted = report.findings[0].message.contains("last warning");
     assert_eq!(is_quoted, expected.contains("last warning") || reasons == "Failed", "{report:#?}");

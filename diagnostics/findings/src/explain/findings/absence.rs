@@ -212,7 +212,7 @@ impl Evidence<'_> {
     /// A resource that installs a chart or a repository into the namespace.
     fn installer(&self) -> Option<&str> {
         let related = &self.snapshot.related;
-        let namespace = Some(self.namespace()).filter(|_| !related.assumes_namespace(self.subject));
+        let namespace = (!related.assumes_namespace(self.subject)).then_some(self.namespace());
         related.operators.installer(namespace).filter(|_| !matches!(self.absent, Absent::Pool))
     }
 

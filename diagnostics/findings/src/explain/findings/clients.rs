@@ -207,7 +207,7 @@ pub(super) fn check_init_deadlock(case: &Case<'_, '_>) -> Option<Finding> {
 fn check_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     // Describes the client and the address that it uses, followed by a clause that states the problem.
     let message = |problem: &str| {
-        let port = client.port.map(|port| format!(":{port}")).unwrap_or_default();
+        let port = client.port.map_or_default(|port| format!(":{port}"));
         let location = if **client.app.namespace == case.key.0 {
             String::new()
         } else {

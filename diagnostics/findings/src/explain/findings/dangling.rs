@@ -77,7 +77,7 @@ pub(super) fn all<'s>(lookup: &Lookup<'s>) -> Vec<Dangling<'s>> {
 fn suggestion<'s>(lookup: &Lookup<'s>, namespace: &'s str, name: &'s str) -> (Option<&'s Key>, String) {
     let names = lookup.names();
     let key = names.similar(namespace, name, None).or_else(|| names.anywhere(name, namespace));
-    (key, key.map(|(namespace, name)| format!(" The closest is {namespace}/{name}.")).unwrap_or_default())
+    (key, key.map_or_default(|(namespace, name)| format!(" The closest is {namespace}/{name}.")))
 }
 
 fn check_references<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {

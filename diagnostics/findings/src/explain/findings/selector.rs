@@ -249,7 +249,7 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
     if let Some(other) =
         elsewhere.filter(|_| best_confidence < Confidence::Certain || case.snapshot.knows(Kind::Pod))
     {
-        let hint = intended.map(|_| format!(" {hint}")).unwrap_or_default();
+        let hint = intended.map_or_default(|_| format!(" {hint}"));
         let workload = related.unambiguous_name(other.namespace, &other.description);
         let other_namespace = other.namespace;
         let cause = format!(

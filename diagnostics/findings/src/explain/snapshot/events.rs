@@ -48,8 +48,7 @@ impl Snapshot {
     /// The age of an Event, as in ` (3 min ago)`. It is empty if the Event has no time.
     pub(in crate::explain) fn age_of(&self, event: &EventSummary) -> String {
         age(event.time.parse().ok().map(Timestamp::as_second), self.now)
-            .map(|age| format!(" ({age})"))
-            .unwrap_or_default()
+            .map_or_default(|age| format!(" ({age})"))
     }
 
     /// Whether the Event is about the object that has this name now. That is assumed if either UID is unknown.

@@ -124,7 +124,7 @@ impl Snapshot {
         };
         let profile = self.replicas.entry(workload).or_insert_with(|| {
             self.related.first_replicas.push(key.clone());
-            Arc::new(read::<SpecOnly>(json).map(|pod| Profile::read(&pod.spec)).unwrap_or_default())
+            Arc::new(read::<SpecOnly>(json).map_or_default(|pod| Profile::read(&pod.spec)))
         });
         if let count @ MANY_RESTARTS.. = max_restart_count(json)
             && pod.ready

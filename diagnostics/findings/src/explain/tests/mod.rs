@@ -147,7 +147,7 @@ impl Scenario {
         let planned = Planned::of_pods(&snapshot, &service, self.max_per_slice, true);
         let mut written = Vec::new();
         for (number, write) in planned.plan.writes.iter().enumerate() {
-            assert!(matches!(write, SliceWrite::Create(_)));
+            std::assert_matches!(write, SliceWrite::Create(_));
             let request = slices::request(ContentType::Json, &"n".into(), write).unwrap();
             let mut slice: Value = serde_json::from_slice(&request.body).unwrap();
             slice["metadata"]["name"] = format!("s-{number}").into();

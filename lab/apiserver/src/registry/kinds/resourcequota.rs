@@ -63,10 +63,9 @@ pub(super) fn admit(
     ctx: &Context<'_>,
 ) -> Result<(), ApiError> {
     let namespace = text(new, "/metadata/namespace");
-    let stored =
-        |resource| ctx.registry.id("", resource).map(|id| tx.list(id, Some(namespace))).unwrap_or_default();
+    let stored = |resource| ctx.registry.id("", resource).map_or_default(|id| tx.list(id, Some(namespace)));
     let usage = |service: &Value| Service::deserialize(service).unwrap_or_default().usage();
-    let (after, before) = (usage(new), old.map(usage).unwrap_or_default());
+    let (after, before) = (usage(new), old.map_or_default(usage));
     let requested: Usage = std::array::from_fn(|at| after[at].saturating_sub(before[at]));
     let used = std::cell::LazyCell::new(|| {
         stored("services").iter().fold(Usage::default(), |sum, stored| {

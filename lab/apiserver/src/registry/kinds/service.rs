@@ -280,7 +280,7 @@ fn release(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
 ) -> Result<Released, ApiError> {
-    let kept = new.map(values_of).unwrap_or_default();
+    let kept = new.map_or_default(values_of);
     let mut plan = tx.index().services.live.ledger.plan_delete(old);
     plan.release_addresses.retain(|address| !kept.contains(&pools::Value::Address(*address)));
     let mut released = stage_addresses(&plan, tx, ctx)?;
@@ -415,7 +415,7 @@ pub(super) fn stage_ports(
     let Some(id) = ctx.registry.id(crds::GROUP, nodeport::RESOURCE) else { return Ok(Released::new()) };
     let per_protocol = tx.index().services.live.ledger.ports.sharing() == PortSharing::PerProtocol;
     let node_ports_of = |service: Option<&ServiceObject>| {
-        service.map(|service| crds::nodeport::of_service(service, per_protocol)).unwrap_or_default()
+        service.map_or_default(|service| crds::nodeport::of_service(service, per_protocol))
     };
     let (before, after) = (node_ports_of(old), node_ports_of(new));
     let mut released = Released::new();

@@ -28,7 +28,7 @@ fn unmet_requirement(
 ) -> Option<UnmetRequirement> {
     let labels = namespace.into_iter().flat_map(|namespace| namespace.labels.iter());
     let labels = labels.map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    let namespace = namespace.map(|namespace| object::parse(&namespace.body)).unwrap_or_default();
+    let namespace = namespace.map_or_default(|namespace| object::parse(&namespace.body));
     pools
         .check_required(service, Some(&labels), namespace["metadata"]["annotations"][REQUIRE_POOL].as_str())
         .err()
@@ -47,7 +47,7 @@ pub(super) fn check_required_pool(
     tx: &Tx<'_>,
     ctx: &Context<'_>,
 ) -> Result<Option<String>, ApiError> {
-    let (key, held) = (key_of(new), old.map(values_of).unwrap_or_default());
+    let (key, held) = (key_of(new), old.map_or_default(values_of));
     if values_of(new).iter().all(|value| held.contains(value)) {
         return Ok(None);
     }

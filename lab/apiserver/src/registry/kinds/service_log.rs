@@ -32,7 +32,7 @@ pub(super) fn allocations(
         metadata.namespace.as_deref().unwrap_or_default(),
         metadata.name.as_deref().unwrap_or_default(),
     );
-    let previous = old.map(values_of).unwrap_or_default();
+    let previous = old.map_or_default(values_of);
     let mut added = values_of(new);
     added.retain(|value| !previous.contains(value));
     let policy = Policy { pools: &tracker.pools, ledger: &tracker.ledger, now: now() };

@@ -55,6 +55,6 @@ pub(crate) fn port_range(range: &crds::NodePortRange) -> Option<NodePortRange> {
 }
 
 fn list<T: DeserializeOwned>(resource: &str, tx: &Tx<'_>, ctx: &Context<'_>) -> impl Iterator<Item = T> {
-    let stored = ctx.registry.id(crds::GROUP, resource).map(|id| tx.list(id, None)).unwrap_or_default();
+    let stored = ctx.registry.id(crds::GROUP, resource).map_or_default(|id| tx.list(id, None));
     stored.into_iter().filter_map(|stored| serde_json::from_slice(&stored.body).ok())
 }

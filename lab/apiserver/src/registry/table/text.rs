@@ -21,9 +21,7 @@ pub fn text_table(kind: &str, objects: &[Value], wide: bool, now: Timestamp) -> 
     let mut lines: Vec<Vec<String>> = vec![columns.iter().map(|(_, name)| name.clone()).collect()];
     for object in objects {
         let row = (table.row)(object, now);
-        lines.push(
-            columns.iter().map(|(index, _)| row.cells.get(*index).map(cell).unwrap_or_default()).collect(),
-        );
+        lines.push(columns.iter().map(|(index, _)| row.cells.get(*index).map_or_default(cell)).collect());
     }
     // A column is at least six characters wide, including the three spaces that separate it from the next.
     let widths: Vec<usize> = (0..columns.len())

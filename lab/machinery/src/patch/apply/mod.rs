@@ -66,7 +66,7 @@ pub fn apply(
         || decode::with_type_meta(kind, empty_object(kind)),
         managed_fields::clone_without_managed_fields,
     );
-    let mut managed = stored.clone().map(entries::parse_stored).unwrap_or_default();
+    let mut managed = stored.clone().map_or_default(entries::parse_stored);
     if managed.is_empty() {
         // The fields of an object without `managedFields` are assigned to a placeholder manager.
         let changes = compare::compare(kind, kind.zero(), &live, ctx.subresource);
@@ -357,7 +357,7 @@ fn describe_type(kind: &KindSchema) -> String {
 
 /// Formats the patch's namespace, name and type as in upstream's errors.
 fn describe_object(kind: &KindSchema, patch: &Value) -> String {
-    let (name, namespace) = patch.as_object().map(structured::name_and_namespace).unwrap_or_default();
+    let (name, namespace) = patch.as_object().map_or_default(structured::name_and_namespace);
     format!("{namespace}/{name}; {}", describe_type(kind))
 }
 

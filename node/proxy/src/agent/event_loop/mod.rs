@@ -475,9 +475,9 @@ impl Agent {
         for key in std::mem::take(&mut self.changed_services) {
             let (service, slices) = (self.cluster.service(&key), self.cluster.slices(&key));
             self.udp.update(&key, service, slices);
-            let ports_without_local_endpoints = service
-                .map(|service| local::ports_without_local_endpoints(service, slices, &self.node.info))
-                .unwrap_or_default();
+            let ports_without_local_endpoints = service.map_or_default(|service| {
+                local::ports_without_local_endpoints(service, slices, &self.node.info)
+            });
             self.metrics.count_unserved_ports(
                 &self.ports_without_local_endpoints.remove(&key).unwrap_or_default(),
                 -1,

@@ -238,7 +238,7 @@ impl Table {
     }
 
     fn contents_of(&self, key: Key) -> KeyContents {
-        let entries = self.route(key).map(Route::entries).unwrap_or_default();
+        let entries = self.route(key).map_or_default(Route::entries);
         KeyContents { elements: self.elements_of(key).cloned().collect(), entries }
     }
 

@@ -25,7 +25,7 @@ fn changing_a_rule_flushes_the_chain_and_adds_the_new_rule() {
     let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
     assert_eq!(apply(&mut table, &key, Some(rules(1, "x", Statement::Drop))).len(), 3);
     let ops = apply(&mut table, &key, Some(rules(1, "x", Statement::Reject)));
-    assert!(matches!(&ops[..], [Op::FlushChain(_), Op::AddRule { .. }]), "{ops:?}");
+    std::assert_matches!(&ops[..], [Op::FlushChain(_), Op::AddRule { .. }]);
     assert!(apply(&mut table, &key, Some(rules(1, "x", Statement::Reject))).is_empty());
 }
 
@@ -37,7 +37,7 @@ fn the_older_service_owns_a_contested_frontend() {
     let ops = apply(&mut table, &young, Some(rules(2, "young", Statement::Drop)));
     assert!(!ops.iter().any(|op| matches!(op, Op::AddElement(_) | Op::DeleteElement(_))), "{ops:?}");
     let ops = apply(&mut table, &old, None);
-    assert!(matches!(&ops[..], [Op::DeleteElement(_), Op::FlushChain(_), Op::AddElement(_)]), "{ops:?}");
+    std::assert_matches!(&ops[..], [Op::DeleteElement(_), Op::FlushChain(_), Op::AddElement(_)]);
     assert!(apply(&mut table, &young, None).iter().any(|op| matches!(op, Op::DeleteElement(_))));
     assert_eq!(table.elements().count(), 0);
 }
@@ -51,7 +51,7 @@ fn reverting_a_change_restores_the_table() {
     table.set(&ServiceKey::new("a", "c"), Some(rules(0, "c", Statement::Drop)), &mut change);
     table.revert(change);
     assert_eq!(table.chains().map(|chain| &*chain.name).collect::<Vec<_>>(), ["x"]);
-    assert!(matches!(&table.elements().next().unwrap().verdict, Some(Verdict::Goto(to)) if &**to == "x"));
+    std::assert_matches!(&table.elements().next().unwrap().verdict, Some(Verdict::Goto(to)) if &**to == "x");
 }
 
 #[test]
@@ -64,8 +64,8 @@ fn a_set_with_a_new_timeout_is_recreated_after_its_rules_are_flushed() {
     };
     apply(&mut table, &key, with_timeout(1));
     let ops = apply(&mut table, &key, with_timeout(2));
-    assert!(
-        matches!(&ops[..], [Op::FlushChain(_), Op::DeleteSet(_), Op::AddAffinitySet(_), Op::AddRule { .. }]),
-        "{ops:?}"
+    std::assert_matches!(
+        &ops[..],
+        [Op::FlushChain(_), Op::DeleteSet(_), Op::AddAffinitySet(_), Op::AddRule { .. }]
     );
 }

@@ -189,7 +189,7 @@ impl Snapshot {
             let mut rule = KernelRule { rule, anonymous_sets: Vec::new(), digest };
             for elem in attrs.get_expressions().ok()?.get_elem() {
                 let decoded = self.expr(&elem, &mut rule);
-                let unknown = || Expr::Unknown(elem.get_name().map(text).unwrap_or_default());
+                let unknown = || Expr::Unknown(elem.get_name().map_or_default(text));
                 rule.rule.exprs.push(decoded.unwrap_or_else(|_| unknown()));
             }
             self.chains.entry(name(attrs.get_chain().ok()?)).or_default().rules.push(rule);

@@ -297,7 +297,7 @@ fn add_rule(
     let sets: Vec<_> =
         rule.sets.iter().map(|set| add_anonymous_set(batch, set, names.next(), family)).collect();
     let mut user_data =
-        rule.comment.as_deref().map(|text| text_user_data(user_data_kind::COMMENT, text)).unwrap_or_default();
+        rule.comment.as_deref().map_or_default(|text| text_user_data(user_data_kind::COMMENT, text));
     if let Some(digest) = digest(rule) {
         user_data.extend([user_data_kind::DIGEST, u8::try_from(digest.len()).unwrap_or(0)]);
         user_data.extend_from_slice(&digest);

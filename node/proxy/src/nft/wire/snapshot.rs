@@ -111,7 +111,7 @@ impl KernelRule {
             // The kernel returns elements in its own order.
             let mut desired: Vec<&RawElement> = desired.elements.iter().collect();
             let mut in_kernel: Vec<&RawElement> =
-                snapshot.sets.get(set_name).map(|set| set.elements.iter().collect()).unwrap_or_default();
+                snapshot.sets.get(set_name).map_or_default(|set| set.elements.iter().collect());
             desired.sort();
             in_kernel.sort();
             desired == in_kernel

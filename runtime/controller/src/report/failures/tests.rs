@@ -124,7 +124,7 @@ fn the_end_of_a_routine_failure_is_logged_only_if_it_lasted() {
     assert_eq!(tracker.log_action_for(0, &PODS, Cause::Expired), LogAction::Start);
     assert_eq!(tracker.record_success(1, &PODS), []);
     assert_eq!(tracker.log_action_for(2, &PODS, Cause::Expired), LogAction::Start);
-    assert!(matches!(tracker.log_action_for(302, &PODS, Cause::Expired), LogAction::Reminder(_)));
+    std::assert_matches!(tracker.log_action_for(302, &PODS, Cause::Expired), LogAction::Reminder(_));
     assert_eq!(tracker.record_success(303, &PODS).len(), 1);
 }
 
@@ -204,10 +204,7 @@ fn deleting_a_service_does_not_count_as_a_recovery() {
     let now = tracker.at(1);
     assert_eq!(tracker.failures.record_idle(&key("a"), now), []);
     let abandoned = tracker.failures.record_idle(&key("b"), now);
-    assert!(
-        matches!(&abandoned[..], [EndedIncident { succeeded: false, cause: Cause::Denied(_), .. }]),
-        "{abandoned:?}"
-    );
+    std::assert_matches!(&abandoned[..], [EndedIncident { succeeded: false, cause: Cause::Denied(_), .. }]);
     let ended = tracker.record_success(2, &PODS);
     assert_eq!((ended.len(), &ended[0].cause), (1, &Cause::Unreachable), "only a response ends an outage");
 }

@@ -125,7 +125,7 @@ impl<'a> Run<'a> {
     fn last_use(&self, values: &Values) -> String {
         let users = self.records.iter().filter(|record| !record.before.is_disjoint(values));
         let last = users.max_by_key(|record| record.time.end);
-        last.map(|record| format!("\n    last held until {record}")).unwrap_or_default()
+        last.map_or_default(|record| format!("\n    last held until {record}"))
     }
 
     fn unjustified_events(&self) -> Vec<String> {
