@@ -5,6 +5,7 @@
 //! The pods of the `Local` Service are in a network namespace behind each node. The pod of the `Cluster` Service is on a fourth host. That
 //! host never fails, because no load balancer can keep a connection from hanging after its pod has vanished.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -41,6 +42,7 @@ pub(super) struct Cluster {
     events: Vec<String>,
     /// The directory for the logs and the rules.
     evidence: PathBuf,
+    last_client_port: Cell<u16>,
 }
 
 impl Cluster {
@@ -75,6 +77,7 @@ impl Cluster {
             exited_announcer_logs: Vec::new(),
             events: Vec::new(),
             evidence,
+            last_client_port: Cell::new(1024),
         };
         cluster.create_services().await;
         for node in &NODES[1..] {
@@ -263,10 +266,18 @@ impl Cluster {
         holders
     }
 
-    /// Saves the rules and the neighbour entries of each node.
+    /// Returns a port that no client has used in this trial. The kernel would now and then repeat a port, and an earlier holder's conntrack
+    /// entry would then capture the new connection. That happens without forwarding too, and `docs/load-balancer.md` lists it as a limit.
+    pub(super) fn unused_client_port(&self) -> u16 {
+        self.last_client_port.update(|port| port + 1);
+        self.last_client_port.get()
+    }
+
+    /// Saves the rules, the neighbour entries and the conntrack entries of each node.
     pub(super) fn save_rules(&self, moment: &str) {
         for node in NODES.map(node_name) {
-            let list = ["netns", "exec", &node, "sh", "-c", "nft list ruleset 2>&1; ip neigh"];
+            let list =
+                ["netns", "exec", &node, "sh", "-c", "nft list ruleset 2>&1; ip neigh; conntrack -L 2>&1"];
             if let Ok(output) = std::process::Command::new("ip").args(list).output() {
                 self.save(&format!("{node}-{moment}.txt"), output.stdout);
             }

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 
 use crate::node::in_namespace;
@@ -83,12 +84,16 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Opens a connection from `host`. A busy connection sends small requests continuously, so it also tests the intermediate states while
-    /// an address moves.
-    pub(super) async fn open(host: &str, target: SocketAddr, is_busy: bool) -> Option<Self> {
+    /// Opens a connection from `port` of `host`. A busy connection sends small requests continuously, so it also tests the intermediate
+    /// states while an address moves.
+    pub(super) async fn open(host: &str, port: u16, target: SocketAddr, is_busy: bool) -> Option<Self> {
         let (opened, connection) = oneshot::channel();
         in_namespace(host, move || -> io::Result<()> {
-            let stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
+            let any = if target.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
+            let socket = Socket::new(Domain::for_address(target), Type::STREAM, None)?;
+            socket.bind(&SocketAddr::new(any, port).into())?;
+            socket.connect_timeout(&target.into(), TIMEOUT)?;
+            let stream = TcpStream::from(socket);
             stream.set_read_timeout(Some(TIMEOUT))?;
             let mut line = String::new();
             BufReader::new(&stream).read_line(&mut line)?;

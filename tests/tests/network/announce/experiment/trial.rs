@@ -86,7 +86,9 @@ pub(super) async fn run(script: &Script, has_forwarding: bool, evidence: PathBuf
             cluster.pod(connection.greeting).is_some_and(|pod| pod.phase != Phase::Gone)
         });
         for address in SERVICES[0].1 {
-            forgotten.extend(Connection::open("client", socket(address, PORT), false).await);
+            forgotten.extend(
+                Connection::open("client", cluster.unused_client_port(), socket(address, PORT), false).await,
+            );
         }
         // Test that ICMP errors about the path MTU reach the pods. Pods cache the path MTU, so each step needs a lower MTU than the last.
         sh(&format!("ip -n router link set eth1 mtu {}", 1420 - 5 * step));
@@ -150,7 +152,13 @@ async fn connect_all(
 /// Waits until a new connection passes through one of the `allowed` holders.
 async fn connect(cluster: &Cluster, label: Label, allowed: &[Node]) -> TrackedConnection {
     let attempt = async || {
-        let connection = Connection::open(label.host, socket(label.address, PORT), label.is_busy).await?;
+        let connection = Connection::open(
+            label.host,
+            cluster.unused_client_port(),
+            socket(label.address, PORT),
+            label.is_busy,
+        )
+        .await?;
         let origin = cluster.origin(connection.greeting);
         let holders = cluster.holders(label.address);
         let first_holder_index = holders.len().checked_sub(1)?;
