@@ -208,7 +208,8 @@ deploy() {
     local workload existing=
     ! installed "$2" || existing=yes
     kube kustomize "$1" |
-        sed "s/REPLACE-WITH-API-SERVER-ADDRESS.invalid/$name-control-plane/; s|REPLACE-WITH-POD-CIDRS|$pods|" | kube apply -f -
+        sed "s/REPLACE-WITH-API-SERVER-ADDRESS.invalid/$name-control-plane/; s|REPLACE-WITH-POD-CIDRS|$pods|; s/REPLACE-WITH-MODE/iptables/" |
+        kube apply -f -
     for workload in "${@:2}"; do
         # The tag stays the same, so only a restart picks up a rebuilt image.
         [ -z "$existing" ] || kube -n kube-system rollout restart "$workload"

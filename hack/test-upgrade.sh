@@ -184,9 +184,9 @@ with_helm() {
     done
     verify installed old
 
-    upgrade_stops "proxy.clusterCIDRs is required" -f $files/values.yaml
-    upgrade_stops "proxy.clusterCIDRs is required" --reuse-values
-    helm upgrade test $chart -f $files/values.yaml --set 'image.tag=new,proxy.clusterCIDRs={10.244.0.0/16}'
+    upgrade_stops "proxy.mode is required" -f $files/values.yaml
+    upgrade_stops "proxy.mode is required" --reuse-values
+    helm upgrade test $chart -f $files/values.yaml --set image.tag=new,proxy.mode=nftables
     verify upgraded new
 
     helm rollback test 1 --no-hooks

@@ -83,8 +83,8 @@ proxy:
     port: 6443
   # Required without a ConfigMap: the pod CIDRs, one for each IP family.
   clusterCIDRs: []
-  # iptables and ipvs serve node ports on all addresses; nftables, the default without a ConfigMap, on the Node's primary ones.
-  # Without a ConfigMap, a takeover from kube-proxy's mode iptables needs this value.
+  # Required without a ConfigMap: iptables, which is kube-proxy's default, nftables or ipvs; see docs/nodeproxy.md.
+  # nftables serves node ports only on the Node's primary addresses, and opens nothing in a firewall.
   mode: ""
   # shared or kube-proxy; see docs/proxy-rules.md. manifests/proxy uses kube-proxy.
   ruleLayout: shared

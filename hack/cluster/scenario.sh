@@ -41,7 +41,7 @@ deploy() {
     for component in "$@"; do
         workload=$(kubectl kustomize "$manifests/${component#controllers}" |
             sed "s/\(image: service-controller-manager\).*/\1:$tag/; /name: KUBERNETES_SERVICE_HOST/{n;s/value: .*/value: 198.51.100.11/}" |
-            sed 's|REPLACE-WITH-POD-CIDRS|10.244.0.0/16|' |
+            sed 's|REPLACE-WITH-POD-CIDRS|10.244.0.0/16|; s/REPLACE-WITH-MODE/iptables/' |
             kubectl apply -f - -o name | grep '\.apps/')
         kubectl -n kube-system rollout status "$workload" --timeout=300s >/dev/null
     done

@@ -47,7 +47,10 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              add: [NET_ADMIN]
+              # Legacy iptables needs NET_RAW.
+              add: [NET_ADMIN, NET_RAW]
+          volumeMounts:
+            - {name: xtables-lock, mountPath: /run/xtables.lock}
           # The proxy's own port. kube-proxy may be the one that answers on 10256, whose address is also configurable.
           ports:
             - {name: metrics, containerPort: 10266, protocol: TCP}
@@ -69,3 +72,7 @@ spec:
             requests:
               cpu: 10m
               memory: 32Mi
+      volumes:
+        # The programs that write legacy iptables take turns by locking this file.
+        - name: xtables-lock
+          hostPath: {path: /run/xtables.lock, type: FileOrCreate}

@@ -52,8 +52,8 @@ files to render in place of the folder's resources, extraFiles, and edit: the na
 {{- end -}}
 {{- include "scm.resources" (dict "container" $main "given" (.values.resources | default dict)) -}}
 {{- with .values.extraEnv }}{{ $_ := set $main "env" (concat ($main.env | default list) .) }}{{ end -}}
-{{- with .values.extraVolumeMounts }}{{ $_ := set $main "volumeMounts" . }}{{ end -}}
-{{- with .values.extraVolumes }}{{ $_ := set $pod "volumes" . }}{{ end -}}
+{{- with .values.extraVolumeMounts }}{{ $_ := set $main "volumeMounts" (concat ($main.volumeMounts | default list) .) }}{{ end -}}
+{{- with .values.extraVolumes }}{{ $_ := set $pod "volumes" (concat ($pod.volumes | default list) .) }}{{ end -}}
 {{- with .root.Values.imagePullSecrets }}{{ $_ := set $pod "imagePullSecrets" . }}{{ end -}}
 {{- with .values.nodeSelector }}{{ $_ := mergeOverwrite $pod (dict "nodeSelector" .) }}{{ end -}}
 {{- with .values.tolerations }}{{ $_ := set $pod "tolerations" (concat ($pod.tolerations | default list) .) }}{{ end -}}

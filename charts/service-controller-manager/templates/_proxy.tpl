@@ -27,25 +27,36 @@ Where the proxy's settings come from, as YAML:
   {{- end -}}
 {{- end -}}
 
-{{- if not (or $source.configMap $values.apiServer.host) -}}
-  {{- fail "proxy.apiServer.host is required, because kube-proxy's ConfigMap was not found. Set it to the address in `kubectl -n default get endpointslice kubernetes`, and proxy.clusterCIDRs to the pod ranges. With `helm template`, which cannot read the cluster, set proxy.configMap=kube-proxy instead." -}}
-{{- end -}}
-{{- if not (or $source.cidrs (regexMatch "--cluster-cidr|--detect-local-mode" $flags)) -}}
-  {{- if not $source.configMap -}}
-    {{- fail "proxy.clusterCIDRs is required, because the proxy does not use kube-proxy's ConfigMap. Set it to the cluster's pod ranges, one for each IP family. Before 0.11.0, the chart assumed 10.244.0.0/16." -}}
+{{- $hasRanges := or $source.cidrs (regexMatch "--cluster-cidr|--detect-local-mode" $flags) -}}
+{{- $hasMode := or $values.mode (regexMatch "--(proxy-mode|config)=[^ ]" $flags) -}}
+{{- $errors := list -}}
+{{- if not $source.configMap -}}
+  {{- if not $values.apiServer.host -}}
+    {{- $errors = append $errors "proxy.apiServer.host is required, because kube-proxy's ConfigMap was not found. Set it to the address in `kubectl -n default get endpointslice kubernetes`. With `helm template`, which cannot read the cluster, set proxy.configMap=kube-proxy instead." -}}
   {{- end -}}
-  {{- /* The ConfigMap's ranges apply. They must not replace other ranges that the installed proxy has as a flag. */ -}}
-  {{- range dig "spec" "template" "spec" "containers" (list dict) $installed | first | dig "args" list -}}
-    {{- if regexMatch "^--cluster-cidr=." . -}}
-      {{- $running := trimPrefix "--cluster-cidr=" . -}}
-      {{- $data := $source.copy | default (lookup "v1" "ConfigMap" $namespace $source.configMap).data | default dict -}}
-      {{- $next := get $data "config.conf" | fromYaml | dig "clusterCIDR" "" | default "" | nospace -}}
-      {{- if ne $running $next -}}
-        {{- fail (printf "This upgrade would change the proxy's pod ranges from %q to %q, the clusterCIDR of kube-proxy's ConfigMap. Set proxy.clusterCIDRs to the right ranges, or correct the ConfigMap." $running $next) -}}
-      {{- end -}}
-    {{- end -}}
+  {{- if not $hasRanges -}}
+    {{- $errors = append $errors "proxy.clusterCIDRs is required, because the proxy does not use kube-proxy's ConfigMap. Set it to the cluster's pod ranges, one for each IP family. Before 0.11.0, the chart assumed 10.244.0.0/16." -}}
+  {{- end -}}
+  {{- if not $hasMode -}}
+    {{- $errors = append $errors "proxy.mode is required, because the proxy does not use kube-proxy's ConfigMap. Set it to iptables, which is kube-proxy's default and serves node ports on all addresses, or to nftables or ipvs. Releases before 0.12.0 used nftables, which serves them only on each Node's primary addresses and opens nothing in a firewall." -}}
+  {{- end -}}
+{{- else if $installed -}}
+  {{- /* The ConfigMap's settings apply. They must not replace other pod ranges of the installed proxy, or open node ports. */ -}}
+  {{- $data := $source.copy | default (lookup "v1" "ConfigMap" $namespace $source.configMap).data | default dict -}}
+  {{- $next := get $data "config.conf" | fromYaml -}}
+  {{- $args := (first $installed.spec.template.spec.containers).args | join " " -}}
+  {{- $ranges := regexFind "--cluster-cidr=[^ ]+" $args | trimPrefix "--cluster-cidr=" -}}
+  {{- $nextRanges := $next.clusterCIDR | default "" | nospace -}}
+  {{- if and (not $hasRanges) $ranges (ne $ranges $nextRanges) -}}
+    {{- $errors = append $errors (printf "This upgrade would change the proxy's pod ranges from %q to %q, the clusterCIDR of kube-proxy's ConfigMap. Set proxy.clusterCIDRs to the right ranges, or correct the ConfigMap." $ranges $nextRanges) -}}
+  {{- end -}}
+  {{- $usesNftables := or (contains "--proxy-mode=nftables" $args) (not (regexMatch "--(proxy-mode|config)=" $args)) -}}
+  {{- $nextMode := $next.mode | default "iptables" -}}
+  {{- if and (not $hasMode) $usesNftables (ne $nextMode "nftables") -}}
+    {{- $errors = append $errors (printf "This upgrade would change the proxy's mode from nftables to %s, the mode of kube-proxy's ConfigMap, which opens node ports on more addresses. Set proxy.mode to one of the two." $nextMode) -}}
   {{- end -}}
 {{- end -}}
+{{- with $errors }}{{ fail (join "\n" .) }}{{ end -}}
 {{- toYaml $source -}}
 {{- end -}}
 
@@ -62,8 +73,8 @@ Where the proxy's settings come from, as YAML:
   {{- $kubeadm := (.root.Files.Get "manifests/proxy-kubeadm/daemonset.yaml" | fromYaml).spec.template.spec -}}
   {{- with .source.configMap -}}
     {{- $_ := set (first $kubeadm.volumes).configMap "name" . -}}
-    {{- $_ = set $pod "volumes" (concat $kubeadm.volumes ($pod.volumes | default list)) -}}
-    {{- $_ = set $main "volumeMounts" (concat (first $kubeadm.containers).volumeMounts ($main.volumeMounts | default list)) -}}
+    {{- $_ = set $pod "volumes" (concat $kubeadm.volumes $pod.volumes) -}}
+    {{- $_ = set $main "volumeMounts" (concat (first $kubeadm.containers).volumeMounts $main.volumeMounts) -}}
   {{- else -}}
     {{- $host := dict "name" "KUBERNETES_SERVICE_HOST" "value" .values.apiServer.host -}}
     {{- $port := dict "name" "KUBERNETES_SERVICE_PORT" "value" (toString .values.apiServer.port) -}}

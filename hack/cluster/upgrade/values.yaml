@@ -3,6 +3,7 @@ controllers: {enabled: true}
 proxy:
   enabled: true
   apiServer: {host: 198.51.100.11}
+  clusterCIDRs: [10.244.0.0/16]
 loadBalancer:
   enabled: true
   announcer:

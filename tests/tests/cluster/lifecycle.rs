@@ -119,7 +119,7 @@ fn runs_outside_the_cluster(cluster: &Cluster) {
 /// The proxy's manifest has a placeholder for the API server's address. If the placeholder remains, the proxy must log how to replace it.
 fn rejects_the_placeholder(cluster: &Cluster) {
     cluster.sh(
-        r#"kubectl kustomize manifests/proxy | sed "s|REPLACE-WITH-POD-CIDRS|$pods|" | kubectl apply -f -"#,
+        r#"kubectl kustomize manifests/proxy | sed "s|REPLACE-WITH-POD-CIDRS|$pods|; s|REPLACE-WITH-MODE|iptables|" | kubectl apply -f -"#,
     );
     let log = cluster.until("kubectl -n kube-system logs daemonset/service-node-proxy", "error");
     for expected in ["KUBERNETES_SERVICE_HOST", "placeholder", "kustomization.yaml"] {

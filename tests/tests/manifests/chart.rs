@@ -13,7 +13,8 @@ pub(crate) const DISABLE_ALL: &str =
 const ENABLE_ALL: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
     --set controllers.networkPolicy=true,webhook.strict=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
 const LAST_RELEASE: &str = "tests/fixtures/chart-0.1.0";
-const WITHOUT_CONFIG_MAP: &str = "proxy.apiServer.host=api,proxy.clusterCIDRs={10.9.0.0/16}";
+const WITHOUT_CONFIG_MAP: &str =
+    "proxy.apiServer.host=api,proxy.clusterCIDRs={10.9.0.0/16},proxy.mode=nftables";
 
 /// Renders the chart with the controllers and the webhook, unless a `--set` in `flags` disables them.
 pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
@@ -84,7 +85,7 @@ fn has_flags(container: &Value, flags: &str) -> bool {
 #[case(
     "proxy",
     "--set proxy.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid \
-     --set proxy.extraArgs[0]=--cluster-cidr=REPLACE-WITH-POD-CIDRS"
+     --set proxy.extraArgs[0]=--cluster-cidr=REPLACE-WITH-POD-CIDRS,proxy.extraArgs[1]=--proxy-mode=REPLACE-WITH-MODE"
 )]
 #[ignore = "needs helm and kubectl"]
 fn each_component_renders_the_same_objects_as_its_kustomize_folder(
@@ -116,6 +117,26 @@ fn the_webhook_is_neither_installed_nor_removed_unasked(
 ) {
     let error = template_exactly(&format!("--set controllers.enabled=false {flags}")).unwrap_err();
     assert!(error.contains("webhook.enabled is required"), "{error}");
+}
+
+#[rstest]
+#[ignore = "needs helm"]
+fn without_a_configuration_the_proxy_needs_a_mode(
+    #[values(
+        "",
+        "--is-upgrade",
+        "--set proxy.mode=",
+        "--set proxy.mode=null",
+        "--set proxy.extraArgs[0]=--proxy-mode="
+    )]
+    flags: &str,
+) {
+    let values = "--set proxy.enabled=true,proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16";
+    let error = template(&format!("{values} {flags}")).unwrap_err();
+    assert!(error.contains("proxy.mode is required") && error.contains("used nftables"), "{error}");
+    for remedy in ["mode=iptables", "configMap=mine", "extraArgs[0]=--config=/mine.yaml"] {
+        template(&format!("{values} {flags} --set proxy.{remedy}")).unwrap();
+    }
 }
 
 #[test]
@@ -215,7 +236,7 @@ fn the_config_map_value_renders_the_pod_of_the_proxy_kubeadm_folder() {
     let (chart, folder) = (normalized(template(ENABLE_ALL).unwrap()), normalized(kustomize("proxy-kubeadm")));
     let (chart, folder) = (pod(&chart, name), pod(&folder, name));
     for field in
-        ["/volumes", "/containers/0/env", "/containers/0/volumeMounts", "/initContainers/0/volumeMounts"]
+        ["/volumes", "/containers/0/env", "/containers/0/volumeMounts", "/initContainers/0/volumeMounts/0"]
     {
         assert_eq!(chart.pointer(field).unwrap(), folder.pointer(field).unwrap(), "{field}");
     }
@@ -226,7 +247,7 @@ fn the_config_map_value_renders_the_pod_of_the_proxy_kubeadm_folder() {
 #[rstest]
 #[case("proxy.configMap=kube-proxy", "--config=/var/lib/kube-proxy/config.conf")]
 #[case(
-    "proxy.extraArgs[0]=--detect-local-mode=NodeCIDR,proxy.apiServer.host=api",
+    "proxy.extraArgs[0]=--detect-local-mode=NodeCIDR,proxy.apiServer.host=api,proxy.mode=ipvs",
     "--detect-local-mode=NodeCIDR"
 )]
 #[case(&format!("{WITHOUT_CONFIG_MAP},proxy.mode=iptables"), "--proxy-mode=iptables")]
@@ -250,7 +271,8 @@ fn the_values_of_the_last_release_keep_their_meaning() {
         template(&format!("{with_proxy},webhook.strict=false")).unwrap()
     );
 
-    let chart = normalized(template(&format!("{defaults} -f {LAST_RELEASE}/values.yaml")).unwrap());
+    let values = format!("{defaults} -f {LAST_RELEASE}/values.yaml --set proxy.mode=nftables");
+    let chart = normalized(template(&values).unwrap());
     for (name, flags, replicas) in [
         ("Deployment/service-controller-manager", "--leader-elect=true", json!(2)),
         ("Deployment/service-ledger", "--repair=report --service-node-port-range=20000-20999", json!(1)),
@@ -404,7 +426,8 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[case("monitoring.enabled=false", PROXY, "~/initContainers/0/args/2", json!("--probe-bind-address=127.0.0.1:10266"))]
 #[case("proxy.apiServer.host=fd00::1", PROXY, "~/initContainers/0/args/5", json!("--master=https://[fd00::1]:6443"))]
 #[case("proxy.updateStrategy.type=OnDelete", PROXY, "/spec/updateStrategy", json!({"type": "OnDelete"}))]
-#[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/1/name", json!("more"))]
+#[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/2/name", json!("more"))]
+#[case("proxy.extraVolumeMounts[0].name=more", PROXY, "~/containers/0/volumeMounts/2/name", json!("more"))]
 #[case("proxy.extraEnv[0].name=MORE", PROXY, "~/initContainers/0/env/1/name", json!("MORE"))]
 #[case("proxy.extraArgs[0]=--v=2", PREFLIGHT_JOB, "~/containers/0/args/3", json!("--preflight"))]
 #[case("proxy.ignoreTakeoverChecks={a,b}", PROXY, "~/containers/0/args/3", json!("--ignore-takeover-checks=a,b"))]
@@ -471,6 +494,7 @@ fn a_value_sets_the_expected_field(
 #[rstest]
 #[case("proxy.enabled=true", "proxy.apiServer.host is required")]
 #[case("proxy.enabled=true,proxy.apiServer.host=api", "proxy.clusterCIDRs is required")]
+#[case("proxy.enabled=true,proxy.apiServer.host=api", "proxy.mode is required")]
 #[case("proxy.ignoreTakeoverChecks={a b}", "ignoreTakeoverChecks")]
 #[case("proxy.apiServer.host=https://example.com:6443", "host")]
 #[case("controllers.enabled=null", "enabled")]

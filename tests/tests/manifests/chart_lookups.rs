@@ -82,7 +82,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
     let upgrade = |values: &str| {
         format!(
             "helm upgrade --install test $CHART --skip-crds --no-hooks --namespace kube-system \
-             --set controllers.enabled=true,webhook.enabled=false,proxy.initSysctls=false,proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16{values}"
+             --set controllers.enabled=true,webhook.enabled=false,proxy.initSysctls=false,proxy.apiServer.host=api,proxy.mode=iptables,proxy.clusterCIDRs[0]=10.9.0.0/16{values}"
         )
     };
     let dry_run = |values: &str| format!("{} --dry-run=server", upgrade(values));
@@ -132,7 +132,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
 async fn a_node_selector_that_would_stop_every_working_pod_is_rejected() {
-    const UPGRADE: &str = "upgrade kube-system --set proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16,loadBalancer.enabled=true";
+    const UPGRADE: &str = "upgrade kube-system --set proxy.apiServer.host=api,proxy.mode=iptables,proxy.clusterCIDRs[0]=10.9.0.0/16,loadBalancer.enabled=true";
     const CREATE_NODE: &str = "printf '%s\\n' 'apiVersion: v1' 'kind: Node' \
         'metadata: {name: node-1, labels: {kubernetes.io/os: linux, role: worker}}' | kubectl create -f -";
     const READY_STATUS_PATCH: &str = r#"--subresource=status -p '{"status": {"numberReady": 1}}'"#;
@@ -218,9 +218,15 @@ fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
     let host = "--set proxy.apiServer.host=api";
     let values = format!("{host},proxy.clusterCIDRs={{10.9.0.0/16}}");
     let install = format!("upgrade old {values},namespaceOverride=kube-system");
-    shell.assert_prints(&install, &["only on each Node's primary addresses"], &[]);
+    shell.assert_fails(&install, "proxy.mode is required");
     shell.assert_prints(
-        &format!("kube_proxy iptables; upgrade old {values}; pod kube-system"),
+        &format!("{install},proxy.mode=nftables"),
+        &["does not use kube-proxy's ConfigMap"],
+        &[],
+    );
+    shell.assert_fails(&format!("kube_proxy iptables; upgrade old {values}"), "proxy.mode is required");
+    shell.assert_prints(
+        &format!("upgrade old {values},proxy.mode=nftables; pod kube-system"),
         &["in the namespace kube-system", "--cluster-cidr=10.9.0.0/16"],
         &["--config"],
     );
@@ -235,8 +241,18 @@ fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
             &format!(r#"pod ranges from "10.9.0.0/16" to "{ranges}""#),
         );
     }
+
+    // An upgrade that forgets the mode must not open node ports. The chart of 0.11.0 passed no mode, which meant `nftables`.
+    let remove_the_mode = "kubectl -n kube-system get daemonset service-node-proxy -o yaml |
+        grep -v -e --proxy-mode | kubectl replace --field-manager=helm -f -";
+    for change in ["true", remove_the_mode] {
+        shell.assert_fails(
+            &format!("{change}; kube_proxy iptables 10.9.0.0/16; upgrade old"),
+            "mode from nftables to iptables",
+        );
+    }
     shell.assert_prints(
-        "kube_proxy iptables 10.9.0.0/16; upgrade old --no-hooks; pod kube-system; helm uninstall test --namespace old",
+        "kube_proxy nftables 10.9.0.0/16; upgrade old --no-hooks --force-conflicts; pod kube-system; helm uninstall test --namespace old",
         &["--config=", r#""configMap":{"defaultMode":420,"name":"kube-proxy"}"#],
         &["--cluster-cidr", "KUBERNETES_SERVICE_HOST"],
     );

@@ -54,13 +54,16 @@ fn the_proxy_rejects_the_placeholder_for_the_pod_ranges() {
 }
 
 #[test]
-fn the_proxy_runs_on_every_node_with_host_network_and_net_admin() {
+fn the_proxy_runs_on_every_node_with_what_nftables_and_legacy_iptables_need() {
     let pod = daemon_set().spec.template.spec.unwrap();
     assert_eq!(pod.host_network, Some(true));
     let tolerated = pod.tolerations.unwrap();
     assert!(tolerated.iter().any(|entry| entry.operator.as_deref() == Some("Exists") && entry.key.is_none()));
     let context = container().security_context.unwrap();
-    assert_eq!(context.capabilities.unwrap().add.unwrap(), ["NET_ADMIN"]);
+    assert_eq!(context.capabilities.unwrap().add.unwrap(), ["NET_ADMIN", "NET_RAW"]);
+    let (lock, mount) = (pod.volumes.unwrap().remove(0), container().volume_mounts.unwrap().remove(0));
+    assert_eq!((lock.name, lock.host_path.unwrap().path), (mount.name, mount.mount_path.clone()));
+    assert_eq!(mount.mount_path, "/run/xtables.lock");
 }
 
 /// The probes do not use `/healthz` on port 10256. That path fails on a node that is being drained. Also, kube-proxy or its configuration
