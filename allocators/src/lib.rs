@@ -79,6 +79,7 @@
 //!
 //! | To | Use |
 //! | --- | --- |
+//! | Admit a request by all rules of a cluster, and get its warnings | [`admission::admit`] |
 //! | Plan a create, update or delete of a Service | [`Allocations`] |
 //! | Apply ServicePools | A [`pools::Chooser`] with [`Allocations::plan_create_from`]; [`pools::Policy`] for stored Services |
 //! | Follow a cluster's objects from a watch | [`AllocationTracker`] |
@@ -89,6 +90,7 @@
 
 #![deny(missing_docs)]
 
+pub mod admission;
 pub mod audit;
 pub mod bands;
 pub mod error;
@@ -118,7 +120,7 @@ pub use plan::{Allocations, Plan, PlanOptions, PortClaim};
 pub use port::{NodePortRange, PortError, PortLedger, PortRanges, PortSharing, Protocols};
 pub use prefix::{Family, ServicePrefix};
 pub use service_key::ServiceKey;
-pub use spec::non_canonical_addresses;
+pub use spec::{MissingValue, missing_values, non_canonical_addresses};
 
 /// Makes a slow property test run an eighth of its cases, unless `FULL_TESTS` is set, as in CI.
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(crate) enum Mode {
     Dynamic(Band),
     /// The values are allocated only on request.
     StaticOnly,
-    /// The values cannot be allocated, because none of their ServiceCIDRs is ready. Existing allocations still count towards the usage.
+    /// The values cannot be allocated, because their ranges are not ready or are being deleted. Existing allocations still count towards the usage.
     NotReady,
 }
 
@@ -95,17 +95,20 @@ impl Segments {
             .map(|segment| (segment.first, segment.end(), &segment.set))
     }
 
-    /// The segments of both bands that have a value in `values`, in ascending order. Each item is the band and an item of
-    /// [`Self::in_band`].
+    /// The segments that have a value in `values`, in ascending order. Each item is the mode and an item of [`Self::in_band`].
+    pub(crate) fn within(&self, values: Range<Key>) -> impl Iterator<Item = (Mode, (Key, Key, &FreeSet))> {
+        let skipped = self.segments.partition_point(|segment| segment.end() <= values.start);
+        let within = self.segments[skipped..].iter().take_while(move |segment| segment.first < values.end);
+        within.map(|segment| (segment.mode, (segment.first, segment.end(), &segment.set)))
+    }
+
+    /// Like [`Self::within`], for the segments that belong to a band.
     pub(crate) fn overlapping(
         &self,
         values: Range<Key>,
     ) -> impl Iterator<Item = (Band, (Key, Key, &FreeSet))> {
-        let skipped = self.segments.partition_point(|segment| segment.end() <= values.start);
-        let overlapping =
-            self.segments[skipped..].iter().take_while(move |segment| segment.first < values.end);
-        overlapping.filter_map(|segment| match segment.mode {
-            Mode::Dynamic(band) => Some((band, (segment.first, segment.end(), &segment.set))),
+        self.within(values).filter_map(|(mode, segment)| match mode {
+            Mode::Dynamic(band) => Some((band, segment)),
             Mode::StaticOnly | Mode::NotReady => None,
         })
     }

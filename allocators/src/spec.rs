@@ -1,13 +1,14 @@
 //! Accessors for the cluster IPs and node ports of a Service, in addition to the accessors in `service-api`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
-use k8s_openapi::api::core::v1::{Service, ServiceSpec};
-use service_api::address::parse_lenient;
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use service_api::address::{Family, parse_lenient};
 use service_api::service::{
-    CLUSTER_IP_NONE, cluster_ip, needs_cluster_ip, needs_health_check, needs_node_port, ports, protocol,
-    stored_cluster_ips, type_of,
+    CLUSTER_IP_NONE, cluster_ip, families, needs_cluster_ip, needs_health_check, needs_node_port, ports,
+    protocol, stored_cluster_ips, type_of,
 };
 
 use crate::port::Protocols;
@@ -82,4 +83,58 @@ pub(crate) fn held_ports(spec: &ServiceSpec) -> BTreeMap<u16, Protocols> {
         add(spec.health_check_node_port, Protocols::TCP);
     }
     held
+}
+
+/// A field that has no value yet.
+#[derive(Clone, Copy, Debug)]
+pub enum MissingValue<'a> {
+    /// The cluster IP of this family.
+    ClusterIp(Family),
+    /// The node port of this port.
+    NodePort(&'a ServicePort),
+    /// The health check node port.
+    HealthCheckNodePort,
+}
+
+impl MissingValue<'_> {
+    /// Whether it is a cluster IP.
+    pub fn is_cluster_ip(self) -> bool {
+        matches!(self, Self::ClusterIp(_))
+    }
+}
+
+impl fmt::Display for MissingValue<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ClusterIp(family) => write!(f, "clusterIP ({family})"),
+            Self::NodePort(port) => write!(f, "nodePort (port {})", port_name(port)),
+            Self::HealthCheckNodePort => f.write_str("healthCheckNodePort"),
+        }
+    }
+}
+
+/// The values that a Service still needs. It needs a cluster IP for each of its `ipFamilies`, or for IPv4 if it lists none.
+pub fn missing_values(spec: &ServiceSpec) -> Vec<MissingValue<'_>> {
+    if !holds_addresses(spec) {
+        return Vec::new();
+    }
+    let listed = families(spec).iter().filter_map(|name| Family::parse(name));
+    let mut missing: Vec<_> = (listed.chain(families(spec).is_empty().then_some(Family::V4)).enumerate())
+        .filter(|(position, _)| stored_cluster_ips(spec).get(*position).is_none_or(String::is_empty))
+        .map(|(_, family)| MissingValue::ClusterIp(family))
+        .collect();
+    let is_unset = |number: Option<i32>| number.unwrap_or(0) == 0;
+    if allocates_node_ports(spec) {
+        missing
+            .extend(ports(spec).iter().filter(|port| is_unset(port.node_port)).map(MissingValue::NodePort));
+    }
+    if needs_health_check(spec) && is_unset(spec.health_check_node_port) {
+        missing.push(MissingValue::HealthCheckNodePort);
+    }
+    missing
+}
+
+/// The name of a port, or its number if it has no name.
+pub(crate) fn port_name(port: &ServicePort) -> String {
+    port.name.clone().filter(|name| !name.is_empty()).unwrap_or_else(|| port.port.to_string())
 }

@@ -17,9 +17,9 @@ use service_api::crds::nodeport::port_of;
 use crate::families::ClusterFamilies;
 use crate::ip::references::AddressReferences;
 use crate::plan::Allocations;
-use crate::pools::{PoolFault, Pools, PortUse, Release, Seconds, Value, have_same_rules};
+use crate::pools::{Policy, PoolFault, Pools, PortUse, Release, Seconds, Value, have_same_rules};
 use crate::port::references::PortReferences;
-use crate::port::{NodePortRange, PortLedger};
+use crate::port::{DEFAULT_RANGE, NodePortRange, PortLedger, PortSharing, Protocols};
 use crate::prefix::PrefixError;
 use crate::service_key::ServiceKey;
 
@@ -95,6 +95,53 @@ impl AllocationTracker {
     /// The Services that have the address.
     pub fn services_with(&self, address: IpAddr) -> &[ServiceKey] {
         self.address_references.services(address)
+    }
+
+    /// The Services that have the node port in their spec, and keep others from using it for `protocols`.
+    pub(crate) fn services_with_port(
+        &self,
+        port: u16,
+        protocols: Protocols,
+    ) -> impl Iterator<Item = &ServiceKey> {
+        self.competitors(port, protocols)
+            .filter(move |holder| !self.port_references.is_set_aside(port, holder))
+    }
+
+    /// The name of the NodePort that keeps `service` from using the port for `protocols`, although no Service has the port.
+    pub(crate) fn port_set_aside(
+        &self,
+        port: u16,
+        protocols: Protocols,
+        service: &ServiceKey,
+    ) -> Option<&str> {
+        let mut others = self.competitors(port, protocols).filter(|holder| *holder != service);
+        let parent = others.find(|holder| self.port_references.is_set_aside(port, holder))?;
+        self.port_references.object_name(port, parent)
+    }
+
+    fn competitors(&self, port: u16, protocols: Protocols) -> impl Iterator<Item = &ServiceKey> {
+        let is_exclusive = self.ledger.ports.sharing() == PortSharing::WithinService;
+        let holders = self.ledger.ports.holders(port).iter();
+        holders
+            .filter(move |holder| is_exclusive || holder.protocols.overlap(protocols))
+            .map(|holder| &holder.owner)
+    }
+
+    pub(crate) fn has_ports_set_aside(&self) -> bool {
+        self.port_references.has_ports_set_aside()
+    }
+
+    /// Whether any ServicePool, NodePortRange or NodePort restricts the values of Services.
+    pub fn has_rules(&self) -> bool {
+        let ports = &self.ledger.ports;
+        let has_port_ranges =
+            ports.has_default_range_object() || ports.named_ranges().any(|(name, ..)| name != DEFAULT_RANGE);
+        !self.pools.is_empty() || has_port_ranges || self.has_ports_set_aside()
+    }
+
+    /// The rules of the pools and ranges at `now`.
+    pub fn policy(&self, now: Seconds) -> Policy<'_> {
+        Policy { pools: &self.pools, ledger: &self.ledger, now }
     }
 
     /// Records that an IPAddress of this name exists. A name that is not an address is ignored.
@@ -244,18 +291,14 @@ impl AllocationTracker {
         &mut self,
         ranges: impl IntoIterator<Item = &'a crds::NodePortRange>,
     ) -> Vec<&'a str> {
-        let (mut usable, mut invalid) = (Vec::new(), Vec::new());
-        for range in ranges {
-            let name = range.metadata.name.as_deref().unwrap_or_default();
-            let is_valid = NodePortRange::of_object(range).is_some();
-            invalid.extend((!is_valid).then_some(name));
-            if is_valid && range.metadata.deletion_timestamp.is_none() {
-                usable.push(range);
-            } else {
-                self.remove_port_range(name);
-            }
+        let (valid, invalid): (Vec<_>, Vec<_>) =
+            ranges.into_iter().partition(|range| NodePortRange::of_object(range).is_some());
+        let invalid: Vec<&str> =
+            invalid.iter().map(|range| range.metadata.name.as_deref().unwrap_or_default()).collect();
+        for name in &invalid {
+            self.remove_port_range(name);
         }
-        self.ledger.ports.set_range_objects(usable);
+        self.ledger.ports.set_range_objects(valid);
         invalid
     }
 

@@ -11,6 +11,7 @@ use crate::error::{AddressError, ChoiceError, FailureCause, PlanError};
 use crate::families::is_unchanged_prefer_dual_stack;
 use crate::prefix::Family;
 use crate::spec;
+use crate::value::Value;
 
 /// The addresses that a create or update allocates and releases.
 #[derive(Default)]
@@ -112,7 +113,7 @@ impl<S: Source> AddressPlanner<'_, S> {
     /// Checks that a requested address is in a ready ServiceCIDR, is free, and is allowed for this Service by the pools.
     fn check_request(&self, requested: &str) -> Result<(), AddressError> {
         let address = spec::address(requested).ok_or(AddressError::MismatchedNetwork)?;
-        if !self.source.checks_requests() {
+        if !self.source.checks_request(Value::Address(address)) {
             return Ok(());
         }
         if self.mode == PlanMode::DryRun {

@@ -18,6 +18,7 @@ use crate::error::{AddressError, ChoiceError, PlanError};
 use crate::ip::AddressLedger;
 use crate::port::{PortError, PortLedger, Protocols};
 use crate::prefix::Family;
+use crate::value::Value;
 use crate::{families, spec};
 
 /// Values that are allocated to a Service but are not in its spec, for example because the controller exited between
@@ -48,18 +49,6 @@ impl Allocations {
         source: &mut impl Source,
     ) -> Result<(), PlanError> {
         self.plan(old, new, source, PlanMode::RequestsOnly).map(drop)
-    }
-
-    /// Fills in only the IP families of `new`. `old` is the stored Service, or `None` for a create.
-    ///
-    /// # Errors
-    /// If the requested families contradict each other, or the cluster lacks a requested family.
-    pub fn settle_families(&self, old: Option<&Service>, new: &mut Service) -> Result<(), PlanError> {
-        let mut spec = new.spec.clone().unwrap_or_default();
-        let old = old.and_then(|old| old.spec.as_ref());
-        families::fill_in(&mut spec, old, self.families).map_err(PlanError::Invalid)?;
-        new.spec = Some(spec);
-        Ok(())
     }
 
     /// Fills in the missing values of a stored Service: an address for each of its families, its node ports and its health
@@ -180,8 +169,8 @@ impl<S: Source> Source for Reusing<'_, S> {
         self.fallback.tied_node_port(port)
     }
 
-    fn checks_requests(&self) -> bool {
-        self.fallback.checks_requests()
+    fn checks_request(&self, value: Value) -> bool {
+        self.fallback.checks_request(value)
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {

@@ -13,6 +13,7 @@ use super::{PlanMode, Source};
 use crate::error::{ChoiceError, FailureCause, PlanError};
 use crate::port::{PortError, PortLedger, PortSharing, Protocols};
 use crate::service_key::ServiceKey;
+use crate::value::Value;
 
 /// The placeholders of a dry run start after this port.
 const PORT_BEFORE_PLACEHOLDERS: i32 = 32768;
@@ -116,7 +117,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
 
     /// Checks that a node port is in a range, is free, is allowed by the pools, and is not yet claimed by this plan.
     fn check_request(&self, number: i32, protocols: Protocols) -> Result<(), PortError> {
-        if self.source.checks_requests() {
+        if u16::try_from(number).ok().is_none_or(|port| self.source.checks_request(Value::Port(port))) {
             // As in upstream, a dry run does not check the range.
             if self.mode != PlanMode::DryRun {
                 self.ledger.check_range(number)?;

@@ -11,6 +11,7 @@ use crate::error::{AddressError, ChoiceError};
 use crate::ip::AddressLedger;
 use crate::port::{PortError, PortLedger};
 use crate::prefix::Family;
+use crate::value::Value;
 
 /// Chooses values for one Service, and may reject the values that the Service requests.
 ///
@@ -55,9 +56,10 @@ pub trait Source {
         None
     }
 
-    /// Whether the planner checks that requested values are free and in range. Return false if the ledger is only a cache, and an API
-    /// server checks the values afterwards.
-    fn checks_requests(&self) -> bool {
+    /// Whether the planner checks that a requested value is free, in range and allowed. Return false if the caller has checked the value,
+    /// or an API server does so afterwards.
+    fn checks_request(&self, value: Value) -> bool {
+        let _ = value;
         true
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use service_api::service::{needs_health_check, needs_node_port, ports, spec_of};
 
 use super::Value;
@@ -98,13 +98,8 @@ fn node_ports(spec: &ServiceSpec) -> Vec<FieldValue> {
             fields.len() - 1
         });
         if ports(spec).len() > 1 {
-            fields[index].ports.push(port_name(port));
+            fields[index].ports.push(spec::port_name(port));
         }
     }
     fields
-}
-
-/// The name of a port, or its number if it has no name.
-pub(super) fn port_name(port: &ServicePort) -> String {
-    port.name.clone().filter(|name| !name.is_empty()).unwrap_or_else(|| port.port.to_string())
 }

@@ -8,10 +8,10 @@ use service_api::crds::ServicePool;
 use service_api::names::dns_label;
 use service_api::service::{ports, spec_of};
 
-use super::field::port_name;
 use super::ports::{ServicePorts, assigned_node_port};
 use super::{Key, Kind, PoolFault, PoolId, Pools, Seconds, Value, keys_of_kind};
 use crate::service_key::ServiceKey;
+use crate::spec::port_name;
 
 pub(super) const RESERVED_PORTS: &str = "service-control-plane.io/reserved-ports";
 /// No port has this name, because the names of ports are lower case.

@@ -90,6 +90,8 @@ pub struct PortLedger {
     space: PortSpace,
     /// The holders of each allocated port, including ports outside the ranges.
     holders: BTreeMap<u16, Holders>,
+    /// Whether a NodePortRange object defines the range [`DEFAULT_RANGE`].
+    has_default_range_object: bool,
 }
 
 type Holders = SmallVec<Holder, 1>;
@@ -104,7 +106,12 @@ impl PortLedger {
 
     /// A ledger without ranges, from which no port can be allocated.
     pub fn without_ranges(sharing: PortSharing) -> Self {
-        Self { sharing, space: PortSpace::default(), holders: BTreeMap::new() }
+        Self {
+            sharing,
+            space: PortSpace::default(),
+            holders: BTreeMap::new(),
+            has_default_range_object: false,
+        }
     }
 
     /// The ranges in effect on a cluster whose API server has the range `server`.
@@ -118,14 +125,30 @@ impl PortLedger {
         sharing: PortSharing,
     ) -> Self {
         let mut ledger = Self::new(server, sharing);
-        let objects: Vec<_> = objects.into_iter().collect();
-        let is_default = |object: &&crds::NodePortRange| {
-            object.metadata.name.as_deref() == Some(DEFAULT_RANGE)
-                && NodePortRange::of_object(object).is_some()
-        };
-        ledger.set_limit((!objects.iter().any(is_default)).then_some(server));
         ledger.set_range_objects(objects);
+        ledger.set_limit((!ledger.has_default_range_object).then_some(server));
         ledger
+    }
+
+    /// Whether a NodePortRange object defines the range [`DEFAULT_RANGE`].
+    pub(crate) fn has_default_range_object(&self) -> bool {
+        self.has_default_range_object
+    }
+
+    /// Whether kube-apiserver, whose range is [`DEFAULT_RANGE`], might choose a port of another range. If it cannot, the webhook leaves the
+    /// choice to the server, so that a wrong `--service-node-port-range` harms no Service.
+    ///
+    /// The server uses its small lower band only when its upper band is full. So while its range is less than half full, it stays clear of
+    /// a NodePortRange that ends below the upper band.
+    pub(crate) fn restricts_server(&self) -> bool {
+        let server = self
+            .named_ranges()
+            .find(|(name, ..)| *name == DEFAULT_RANGE)
+            .map_or_default(|(_, range, _)| range);
+        let upper_band_start = u64::from(server.first()) + port_band(server.size());
+        let is_half_full = self.allocated() >= u64::from(server.size() / 2);
+        (self.named_ranges().filter(|(name, ..)| *name != DEFAULT_RANGE))
+            .any(|(_, range, _)| is_half_full || u64::from(range.last()) >= upper_band_start)
     }
 
     /// Whether kube-apiserver, whose range is `server`, might choose a port of `range`.
@@ -138,7 +161,8 @@ impl PortLedger {
             || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band_start)
     }
 
-    /// Like [`Self::set_range`], for several NodePortRange objects. An object whose ports are invalid is skipped.
+    /// Like [`Self::set_range`], for several NodePortRange objects. An object whose ports are invalid is skipped. No port is
+    /// allocated from one that is being deleted.
     pub(crate) fn set_range_objects<'a>(
         &mut self,
         objects: impl IntoIterator<Item = &'a crds::NodePortRange>,
@@ -146,7 +170,11 @@ impl PortLedger {
         self.space.set_ranges(objects.into_iter().filter_map(|object| {
             let name = object.metadata.name.as_deref().unwrap_or_default();
             let band = object.spec.lower_band.and_then(|band| u32::try_from(band).ok());
-            Some(NamedRange::new(name, NodePortRange::of_object(object)?, object.spec.role, band))
+            let ports = NodePortRange::of_object(object)?;
+            self.has_default_range_object |= name == DEFAULT_RANGE;
+            let mut range = NamedRange::new(name, ports, object.spec.role, band);
+            range.is_deleting = object.metadata.deletion_timestamp.is_some();
+            Some(range)
         }));
     }
 
@@ -158,6 +186,11 @@ impl PortLedger {
     /// The limit, if one is set. It is the API server's range: a port outside it is unusable, even if a NodePortRange contains the port.
     pub fn limit(&self) -> Option<NodePortRange> {
         self.space.limit()
+    }
+
+    /// Whether the API server refuses the port for being outside its range.
+    pub fn is_beyond_limit(&self, port: u16) -> bool {
+        self.limit().is_some_and(|range| !range.contains(port))
     }
 
     /// The `Excluded` range that contains `port`. If several such ranges contain the port, the first by name is returned.
@@ -178,6 +211,7 @@ impl PortLedger {
 
     /// Removes the range `name`. Its ports stay allocated until they are released.
     pub fn remove_range(&mut self, name: &str) {
+        self.has_default_range_object &= name != DEFAULT_RANGE;
         self.space.remove_range(name);
     }
 
@@ -186,9 +220,14 @@ impl PortLedger {
         PortRanges(self.space.usable_ranges())
     }
 
-    /// All ranges with their names and roles, in the order they were added.
+    /// The ranges that are not being deleted, with their names and roles, in the order they were added.
     pub fn named_ranges(&self) -> impl Iterator<Item = (&str, NodePortRange, Role)> {
-        self.space.ranges()
+        self.space.ranges(false)
+    }
+
+    /// Like [`Self::named_ranges`], for the ranges that are being deleted.
+    pub fn deleting_ranges(&self) -> impl Iterator<Item = (&str, NodePortRange, Role)> {
+        self.space.ranges(true)
     }
 
     /// How full the range `name` is: the `(allocated, free)` ports of its lower band, and then of its upper band.

@@ -3,7 +3,7 @@
 //! The two kinds arrive through separate watches, in any order. A Service therefore holds a port in the [`PortLedger`] until
 //! neither its spec nor one of its NodePort objects refers to that port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use service_api::crds::NodePort;
 use service_api::crds::nodeport::{NodePortSpec, PortParent, Purpose, port_of};
@@ -40,6 +40,8 @@ pub(crate) struct PortReferences {
     objects: BTreeMap<String, PortRecord>,
     /// The node ports in the specs of Services. Each entry has the protocols for which one Service uses one port.
     services: BTreeMap<(u16, ServiceKey), Protocols>,
+    /// The ports that are *set aside*: the parent of their NodePort, which is the second part, does not have them in its spec.
+    set_aside: BTreeSet<(u16, ServiceKey)>,
 }
 
 /// The content of a NodePort object.
@@ -94,17 +96,40 @@ impl PortReferences {
 
     /// Makes `owner` hold `port` for every protocol that is listed in the owner's spec or in its NodePort objects. Releases the port if
     /// neither the spec nor an object refers to it.
-    fn sync_ledger(&self, ledger: &mut PortLedger, port: u16, owner: &ServiceKey) {
+    fn sync_ledger(&mut self, ledger: &mut PortLedger, port: u16, owner: &ServiceKey) {
         let in_spec = self.services.get(&(port, owner.clone())).copied();
-        let in_objects = NAME_SUFFIXES
-            .iter()
-            .filter_map(|suffix| self.objects.get(&format!("{port}{suffix}")))
-            .filter(|record| record.owner == *owner)
-            .map(|record| record.protocols);
-        match in_objects.chain(in_spec).reduce(Protocols::and) {
+        let in_objects = self
+            .objects_of(port)
+            .filter(|(_, record)| record.owner == *owner)
+            .map(|(_, record)| record.protocols);
+        let held = in_objects.chain(in_spec).reduce(Protocols::and);
+        if held.is_some() && in_spec.is_none() {
+            self.set_aside.insert((port, owner.clone()));
+        } else {
+            self.set_aside.remove(&(port, owner.clone()));
+        }
+        match held {
             Some(protocols) => ledger.hold(port, owner, protocols),
             None => ledger.release(port, owner),
         }
+    }
+
+    fn objects_of(&self, port: u16) -> impl Iterator<Item = (&String, &PortRecord)> {
+        NAME_SUFFIXES.iter().filter_map(move |suffix| self.objects.get_key_value(&format!("{port}{suffix}")))
+    }
+
+    pub(crate) fn has_ports_set_aside(&self) -> bool {
+        !self.set_aside.is_empty()
+    }
+
+    /// Whether `holder` has the port only by a NodePort, and not in its spec.
+    pub(crate) fn is_set_aside(&self, port: u16, holder: &ServiceKey) -> bool {
+        self.set_aside.contains(&(port, holder.clone()))
+    }
+
+    /// The name of a NodePort of this port and parent.
+    pub(crate) fn object_name(&self, port: u16, parent: &ServiceKey) -> Option<&str> {
+        self.objects_of(port).find(|(_, record)| record.owner == *parent).map(|(name, _)| name.as_str())
     }
 }
 

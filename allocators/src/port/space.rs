@@ -19,6 +19,8 @@ pub(super) struct NamedRange {
     ports: NodePortRange,
     role: Role,
     bands: Bands,
+    /// A range that is being deleted has no effect, except that its ports are still counted.
+    pub(super) is_deleting: bool,
 }
 
 impl NamedRange {
@@ -26,11 +28,12 @@ impl NamedRange {
     pub(super) fn new(name: &str, ports: NodePortRange, role: Role, lower_size: Option<u32>) -> Self {
         let lower_size = lower_size.map_or_else(|| port_band(ports.size()), u64::from);
         let bands = Bands::new(ports.first().into(), ports.size().into(), lower_size);
-        Self { name: name.to_owned(), ports, role, bands }
+        Self { name: name.to_owned(), ports, role, bands, is_deleting: false }
     }
 
     fn mode(&self, band: Band) -> Option<Mode> {
         match self.role {
+            _ if self.is_deleting => Some(Mode::NotReady),
             Role::Excluded => None,
             Role::StaticOnly => Some(Mode::StaticOnly),
             Role::Dynamic => Some(Mode::Dynamic(band)),
@@ -93,16 +96,17 @@ impl PortSpace {
         self.segments.rebuild(0..Key::MAX, bands.chain(beyond_limit.map(|span| (span, None))));
     }
 
-    /// All ranges with their names and roles, in the order in which they were added.
-    pub(super) fn ranges(&self) -> impl Iterator<Item = (&str, NodePortRange, Role)> {
-        self.ranges.iter().map(|range| (range.name.as_str(), range.ports, range.role))
+    /// The names, ports and roles of the ranges that are or are not being deleted, in the order in which they were added.
+    pub(super) fn ranges(&self, are_deleting: bool) -> impl Iterator<Item = (&str, NodePortRange, Role)> {
+        let ranges = self.ranges.iter().filter(move |range| range.is_deleting == are_deleting);
+        ranges.map(|range| (range.name.as_str(), range.ports, range.role))
     }
 
     /// The usable ranges, in the order in which they were added. Each is clamped to the limit. Duplicates and `Excluded` ranges are left
     /// out.
     pub(super) fn usable_ranges(&self) -> Vec<NodePortRange> {
         let mut usable = Vec::new();
-        for range in self.ranges.iter().filter(|range| range.role != Role::Excluded) {
+        for range in self.ranges.iter().filter(|range| range.role != Role::Excluded && !range.is_deleting) {
             let limit = self.limit.unwrap_or(range.ports);
             let first = range.ports.first().max(limit.first());
             let last = range.ports.last().min(limit.last());
@@ -121,13 +125,14 @@ impl PortSpace {
 
     /// How `port` may be allocated, or `None` if no Service may have it.
     pub(super) fn mode(&self, port: u16) -> Option<Mode> {
-        self.segments.mode(port.into())
+        self.segments.mode(port.into()).filter(|mode| *mode != Mode::NotReady)
     }
 
     /// See [`super::PortLedger::range_of`].
     pub(super) fn range_of(&self, port: u16) -> Option<(NodePortRange, Role, Option<Band>)> {
         let mode = self.mode(port)?;
         let decides_mode = |range: &&NamedRange| match mode {
+            _ if range.is_deleting => false,
             Mode::Dynamic(band) => range.bands.band_of(port.into()) == Some(band),
             _ => range.role == Role::StaticOnly && range.ports.contains(port),
         };
@@ -148,9 +153,10 @@ impl PortSpace {
         self.segments.remove(port.into());
     }
 
-    /// The numbers of allocated and free ports in all ranges.
+    /// The numbers of allocated and free ports in all usable ranges.
     pub(super) fn count(&self) -> (u64, u64) {
-        self.segments.count(0..Key::MAX)
+        let usable = self.segments.within(0..Key::MAX).filter(|(mode, _)| *mode != Mode::NotReady);
+        usable.fold((0, 0), |(taken, free), (_, (.., set))| (taken + set.taken(), free + set.free()))
     }
 
     /// The `(allocated, free)` port counts of the range `name`: first for its lower band, and then for its upper band.

@@ -118,7 +118,8 @@ impl<'a> Inventory<'a> {
 
     /// Builds the report around these previews.
     pub(super) fn report_with(&self, previews: Vec<RangePreview>) -> Report {
-        let port_ranges = self.allocations.ports.named_ranges();
+        let port_ranges =
+            self.allocations.ports.named_ranges().chain(self.allocations.ports.deleting_ranges());
         Report {
             service_cidrs: self.cidrs.iter().map(|cidr| self.cidr_report(cidr)).collect(),
             node_port_ranges: port_ranges
@@ -202,9 +203,7 @@ impl<'a> Inventory<'a> {
 
     /// The names of the NodePortRanges that are being deleted.
     pub fn deleting_port_ranges(&self) -> impl Iterator<Item = &str> {
-        let deleting =
-            self.objects.port_ranges.iter().filter(|range| range.metadata.deletion_timestamp.is_some());
-        deleting.filter_map(|range| range.metadata.name.as_deref())
+        self.allocations.ports.deleting_ranges().map(|(name, ..)| name)
     }
 
     /// The objects that block the removal of the range `name`, because no other range covers their node port. Other ranges are ignored if
@@ -212,12 +211,9 @@ impl<'a> Inventory<'a> {
     fn port_range_blockers(&self, name: &str, ports: NodePortRange) -> TruncatedList<Holder> {
         let ledger = &self.allocations.ports;
         let in_another_range = |port: u16| {
-            ledger.named_ranges().any(|(other, range, role)| {
-                other != name
-                    && role != Role::Excluded
-                    && range.contains(port)
-                    && !self.deleting_port_ranges().any(|deleting| deleting == other)
-            })
+            ledger
+                .named_ranges()
+                .any(|(other, range, role)| other != name && role != Role::Excluded && range.contains(port))
         };
         let blocking = ledger.held().filter(|(port, _)| ports.contains(*port) && !in_another_range(*port));
         self.truncated_list(blocking.flat_map(|(port, holders)| {
@@ -256,7 +252,7 @@ impl<'a> Inventory<'a> {
         }
         for port in spec::held_ports(spec_of(service)).into_keys() {
             // A port in an `Excluded` range is left out here, because `Self::violations` reports it.
-            if ports.check_range(i32::from(port)).is_err() && ports.excluded_by(port).is_none() {
+            if ports.segments().mode(port.into()).is_none() && ports.excluded_by(port).is_none() {
                 values.push(OutOfRangeValue::port(&spec::key(service), port));
             }
         }

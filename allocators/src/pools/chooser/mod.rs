@@ -22,8 +22,9 @@ mod reuse;
 mod shortage;
 mod wanted;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use rand::Rng;
@@ -45,8 +46,10 @@ use crate::spec;
 pub use self::hints::Hints;
 pub use self::shortage::Shortage;
 
+/// A choice is repeated at most this many times to avoid a value that the API server may still hold.
+const MAX_RETRIES: usize = 8;
+
 /// A [`Source`] that applies ServicePools.
-#[derive(Debug)]
 pub struct Chooser<'a, R> {
     pools: &'a Pools,
     service: ServiceKey,
@@ -54,7 +57,9 @@ pub struct Chooser<'a, R> {
     ports: ServicePorts,
     share: Share,
     hints: &'a Hints,
-    checks_requests: bool,
+    possibly_held_for: &'a dyn Fn(Value) -> Duration,
+    /// The requested values that the planner does not check.
+    trusted: BTreeSet<Value>,
     now: Seconds,
     rng: &'a mut R,
     /// Why a value could not be chosen, or had to come from outside the Service's pool.
@@ -77,7 +82,8 @@ impl<'a, R: Rng> Chooser<'a, R> {
             ports: ServicePorts::of(service),
             share: Share::WHOLE,
             hints: &NO_HINTS,
-            checks_requests: true,
+            possibly_held_for: &|_| Duration::ZERO,
+            trusted: BTreeSet::new(),
             now,
             rng,
             shortage: None,
@@ -109,10 +115,17 @@ impl<'a, R: Rng> Chooser<'a, R> {
         self
     }
 
-    /// Leaves the checking of requested values to the caller; see [`Source::checks_requests`].
+    /// Prefers values that have not been used recently. A slow request may still hold a value that looks free, and no watch shows when
+    /// kube-apiserver frees a node port. The function says for how much longer that is possible.
     #[must_use]
-    pub fn trusting_requests(self) -> Self {
-        Self { checks_requests: false, ..self }
+    pub(crate) fn avoiding(self, possibly_held_for: &'a dyn Fn(Value) -> Duration) -> Self {
+        Self { possibly_held_for, ..self }
+    }
+
+    /// Leaves the checking of these requested values to the caller; see [`Source::checks_request`].
+    #[must_use]
+    pub(crate) fn trusting(self, values: Vec<Value>) -> Self {
+        Self { trusted: values.into_iter().collect(), ..self }
     }
 
     /// The Service's pools.
@@ -125,8 +138,25 @@ impl<'a, R: Rng> Chooser<'a, R> {
         self.shortage.as_ref()
     }
 
+    /// Draws several values if necessary, and returns the one that was used longest ago.
+    fn choose_least_recently_used(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, Failure> {
+        let possibly_held_for = self.possibly_held_for;
+        let risk = |value: &Option<Value>| value.map_or_default(possibly_held_for);
+        let mut best = self.choose(wanted)?;
+        for _ in 0..MAX_RETRIES {
+            if risk(&best).is_zero() {
+                break;
+            }
+            best = std::cmp::min_by_key(best, self.choose(wanted)?, risk);
+        }
+        Ok(best)
+    }
+
     /// Chooses one value. Returns `None` if the ranges are full, and an error if the remaining values are withheld from the Service.
     fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, Failure> {
+        if self.is_unrestricted() {
+            return Ok(wanted.choose_from_ranges(self.rng));
+        }
         let skip_lists = self.hints.skip_lists(wanted);
         if let Some(value) = self.reserved_value(wanted)? {
             return Ok(Some(value));
@@ -236,11 +266,8 @@ impl<R: Rng> Source for Chooser<'_, R> {
         ledger: &AddressLedger,
         family: Family,
     ) -> Result<IpAddr, ChoiceError<AddressError>> {
-        if self.is_unrestricted() {
-            return Ok(ledger.choose(family, self.rng)?);
-        }
         match self
-            .choose(Wanted::Address(ledger, family))
+            .choose_least_recently_used(Wanted::Address(ledger, family))
             .map_err(|failure| failure.into_error(AddressError::Full))?
         {
             Some(Value::Address(address)) => Ok(address),
@@ -254,11 +281,8 @@ impl<R: Rng> Source for Chooser<'_, R> {
         ledger: &PortLedger,
         except: &[u16],
     ) -> Result<u16, ChoiceError<PortError>> {
-        if self.is_unrestricted() {
-            return Ok(ledger.choose(except, self.rng)?);
-        }
         match self
-            .choose(Wanted::Port { ledger, target, except })
+            .choose_least_recently_used(Wanted::Port { ledger, target, except })
             .map_err(|failure| failure.into_error(PortError::Full))?
         {
             Some(Value::Port(port)) => {
@@ -283,8 +307,8 @@ impl<R: Rng> Source for Chooser<'_, R> {
         self.pools.own_tie(&self.service, Some(port), self.now)
     }
 
-    fn checks_requests(&self) -> bool {
-        self.checks_requests
+    fn checks_request(&self, value: Value) -> bool {
+        !self.trusted.contains(&value)
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {

@@ -1,6 +1,7 @@
 //! One value that a Service needs, and the ranges that it can come from.
 
 use k8s_openapi::api::core::v1::ServicePort;
+use rand::Rng;
 
 use crate::ip::AddressLedger;
 use crate::pools::segments::Ranges;
@@ -48,6 +49,14 @@ impl<'a> Wanted<'a> {
         match self {
             Self::Address(..) => &[],
             Self::Port { except, .. } => except,
+        }
+    }
+
+    /// A random free value, without regard to pools.
+    pub(super) fn choose_from_ranges(self, rng: &mut impl Rng) -> Option<Value> {
+        match self {
+            Self::Address(ledger, family) => ledger.choose(family, rng).ok().map(Value::Address),
+            Self::Port { ledger, except, .. } => ledger.choose(except, rng).ok().map(Value::Port),
         }
     }
 

@@ -78,7 +78,7 @@ impl Job {
         (self.stage == Stage::Mutate
             && self.change.old.is_none()
             && !self.is_superseded
-            && cache.has_rules()
+            && cache.tracker.has_rules()
             && version > self.checked_version)
             .then_some(version)
     }

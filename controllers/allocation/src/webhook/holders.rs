@@ -25,10 +25,20 @@ pub(super) async fn warn(
     client: &Client,
     deadline: Instant,
 ) {
-    let requested = change.added(&change.new);
     let suspects: Vec<_> = ledger.with(|cache| {
-        let with_holder = |value| Some((value, cached_holder(cache, value, &change.key)?));
-        requested.into_iter().filter_map(with_holder).take(MAX_READS).collect()
+        let with_holder = |(value, service): (Value, Option<ServiceKey>)| {
+            Some((
+                value,
+                service.map(Holder::Service).or_else(|| parent_of_address(cache, value, &change.key))?,
+            ))
+        };
+        cache
+            .tracker
+            .taken(&change.new, change.old.as_ref())
+            .into_iter()
+            .filter_map(with_holder)
+            .take(MAX_READS)
+            .collect()
     });
     let reads = suspects
         .iter()
@@ -56,19 +66,12 @@ enum Holder {
     IpAddress,
 }
 
-/// The holder of a value according to the cache, unless that is `requester` itself.
-fn cached_holder(cache: &LedgerCache, value: Value, requester: &ServiceKey) -> Option<Holder> {
-    let mut services = cache.tracker.holders_of(value);
-    if services.contains(requester) {
-        return None;
+/// The parent of the cached IPAddress, unless that is `requester` itself.
+fn parent_of_address(cache: &LedgerCache, address: Value, requester: &ServiceKey) -> Option<Holder> {
+    match &cache.record(RecordKind::Address, &address.to_string())?.parent {
+        Some(parent) => (parent != requester).then(|| Holder::Service(parent.clone())),
+        None => Some(Holder::IpAddress),
     }
-    services.pop().map(Holder::Service).or_else(|| {
-        let record = cache.record(RecordKind::Address, &value.to_string())?;
-        match &record.parent {
-            Some(parent) => (parent != requester).then(|| Holder::Service(parent.clone())),
-            None => Some(Holder::IpAddress),
-        }
-    })
 }
 
 /// Whether a read shows that the holder still has the value.

@@ -98,7 +98,7 @@ impl Webhook {
 
     /// Rejects a Service that cannot be decoded. It is admitted only if it is a system Service or the cluster has no rules.
     fn decide_undecodable(&self, key: &ServiceKey, is_system: bool, error: &str) -> Decision {
-        if is_system || !self.ledger.with(|cache| cache.has_rules()) {
+        if is_system || !self.ledger.with(|cache| cache.tracker.has_rules()) {
             return Decision::default();
         }
         let message = format!(

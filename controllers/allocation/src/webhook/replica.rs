@@ -208,7 +208,7 @@ impl Replica {
     /// Whether the request is an update that adds a pool's value. Leaks of values outside the pools are tolerated, because they also happen
     /// without the webhook.
     fn could_leak_from_a_pool(&self, change: &Change) -> bool {
-        let added = change.added(&change.new);
+        let added = change.requested();
         change.old.is_some()
             && !change.dry_run
             && !change.is_system

@@ -11,11 +11,10 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use service_allocators::ServiceKey;
-use service_allocators::pools::{self, allocates, is_system_service, values_of};
+use service_allocators::admission::{self, Enforcer};
+use service_allocators::pools;
 use service_api::address::{Family, parse_lenient};
-use service_api::service::{
-    cluster_ip, families, fill_cluster_ips, prepare_create, prepare_update_keeping_node_ports,
-};
+use service_api::service::{cluster_ip, families, fill_cluster_ips};
 use service_client::objects::stored;
 
 use super::patch::{self, Operation, Withdrawn};
@@ -56,8 +55,8 @@ pub(super) struct Change {
     pub(super) dry_run: bool,
     /// Whether it is a server-side apply.
     pub(super) is_apply: bool,
-    /// Whether it is for a system Service, or one in the webhook's own namespace. The webhook may need those to start, so no rule rejects
-    /// them.
+    pub(super) enforcer: Enforcer,
+    /// Whether the Service is exempt. The webhook may need it to start.
     pub(super) is_system: bool,
     /// Whether it certainly allocates a cluster IP or a node port.
     pub(super) allocates: bool,
@@ -77,25 +76,10 @@ impl Change {
         !matches!(required, 0 | u64::MAX) && self.base().is_some_and(|base| base != required)
     }
 
-    /// The Service after the steps that the API server takes before it allocates.
-    pub(super) fn prepared(&self) -> Service {
-        prepared(&self.new, self.old.as_ref())
+    /// The cluster IPs and node ports that the request names, apart from those that the Service already has.
+    pub(super) fn requested(&self) -> Vec<pools::Value> {
+        admission::added(&self.new, self.old.as_ref())
     }
-
-    /// The cluster IPs and node ports of `service` that are not in `self.old`.
-    pub(super) fn added(&self, service: &Service) -> Vec<pools::Value> {
-        let held = self.old.as_ref().map_or_default(values_of);
-        values_of(service).into_iter().filter(|value| !held.contains(value)).collect()
-    }
-}
-
-fn prepared(new: &Service, old: Option<&Service>) -> Service {
-    let mut prepared = new.clone();
-    match old {
-        Some(old) => prepare_update_keeping_node_ports(&mut prepared, old),
-        None => prepare_create(&mut prepared),
-    }
-    prepared
 }
 
 /// The outcome of an admission request.
@@ -190,14 +174,15 @@ impl ReviewRequest<'_> {
             ("UPDATE", Some(new), Some(old)) => (new, Some(old)),
             _ => return Subject::Other,
         };
-        match self.change(stage, new, old, own_namespace) {
+        let enforcer = Enforcer::Webhook { namespace: own_namespace.to_owned() };
+        match self.change(stage, new, old, &enforcer) {
             Ok(change) => Subject::Change(Arc::new(change)),
             Err(error) => {
                 let namespace = self.namespace.clone().unwrap_or_default();
                 let name = self.name.clone().unwrap_or_default();
                 let key = ServiceKey::new(namespace, name);
                 Subject::Undecodable {
-                    is_system: is_system(&key, own_namespace),
+                    is_system: enforcer.exemption(&key).is_some(),
                     key,
                     error: error.to_string(),
                 }
@@ -210,7 +195,7 @@ impl ReviewRequest<'_> {
         stage: Stage,
         new: &RawValue,
         old: Option<&RawValue>,
-        own_namespace: &str,
+        enforcer: &Enforcer,
     ) -> serde_json::Result<Change> {
         let decode = |raw: &RawValue| stored::from_slice::<Service>(raw.get().as_bytes());
         let mut new = decode(new)?;
@@ -225,18 +210,15 @@ impl ReviewRequest<'_> {
         Ok(Change {
             dry_run: self.dry_run.unwrap_or_default(),
             is_apply: self.is_apply(&new),
-            is_system: is_system(&key, own_namespace),
-            allocates: allocates(&prepared(&new, old.as_ref()), old.as_ref()),
+            is_system: enforcer.exemption(&key).is_some(),
+            allocates: admission::allocates(&new, old.as_ref()),
+            enforcer: enforcer.clone(),
             key,
             new,
             old,
             withdrawn,
         })
     }
-}
-
-fn is_system(key: &ServiceKey, own_namespace: &str) -> bool {
-    is_system_service(key) || key.namespace() == own_namespace
 }
 
 /// Fills in the IP family fields of a Service that was stored before Kubernetes had dual stack. The API server does so too, but only

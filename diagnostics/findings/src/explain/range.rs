@@ -44,7 +44,8 @@ pub(super) fn names(snapshot: &Snapshot, kind: Kind) -> Vec<String> {
     if kind == Kind::ServicePool {
         snapshot.pools.iter().filter_map(|pool| pool.metadata.name.clone()).collect()
     } else {
-        snapshot.port_ledger().named_ranges().map(|(name, ..)| name.to_owned()).collect()
+        let ports = snapshot.port_ledger();
+ ports.named_ranges().chain(ports.deleting_ranges()).map(|(name, ..)| name.to_owned()).collect()
     }
 }
 

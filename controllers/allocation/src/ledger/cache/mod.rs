@@ -102,11 +102,6 @@ impl LedgerCache {
         self.pool_state().pool_of(value).is_some()
     }
 
-    /// Whether any ServicePool, NodePortRange or user-created NodePort restricts the values of Services.
-    pub(crate) fn has_rules(&self) -> bool {
-        !self.pools().is_empty() || !self.port_ranges().is_empty() || self.has_manual_ports()
-    }
-
     /// Whether cluster IPs can be checked: the server has IPAddresses and ServiceCIDRs (Kubernetes 1.33), and a ServiceCIDR is cached.
     pub(crate) fn knows_addresses(&self) -> bool {
         self.kinds.serves("ipaddresses") && self.kinds.serves("servicecidrs") && !self.cidrs().is_empty()

@@ -30,8 +30,6 @@ pub(super) struct Records {
     awaiting_relist: HashSet<RecordId>,
     /// The records that were deleted while their Service still had their value. A record stays in this set until it is recreated.
     lost: BTreeSet<RecordId>,
-    /// The names of the NodePorts that users created.
-    manual_ports: BTreeSet<Box<str>>,
     /// The names of the managed NodePorts that were added after the first lists.
     ///
     /// A cool-down is the time for which a pool withholds a released port. For these ports, the watch of Services starts the cool-down
@@ -95,11 +93,6 @@ impl LedgerCache {
     /// value again during the deletion.
     pub(crate) fn note_deletion_by_audit(&mut self, record: &Record) {
         self.records.lost.remove(&(record.kind, record.name.clone()));
-    }
-
-    /// Whether users have created NodePorts to stop Services from getting those ports.
-    pub(crate) fn has_manual_ports(&self) -> bool {
-        !self.records.manual_ports.is_empty()
     }
 
     /// The user-created NodePort for `port`, unless its parent is this Service.
@@ -214,11 +207,7 @@ impl LedgerCache {
         if record.kind == RecordKind::Address {
             return self.tracker.set_address(&record.name, now);
         }
-        if record.managed {
-            self.records.manual_ports.remove(&record.name);
-        } else {
-            self.records.manual_ports.insert(record.name.clone());
-        }
+
         if let Some(spec) = &record.port {
             self.tracker.set_port(&NodePort::new(&record.name, (**spec).clone()), now);
         }
@@ -227,7 +216,6 @@ impl LedgerCache {
     /// Marks the value of a record as free, unless a Service has it.
     fn untrack_value(&mut self, record: &Record, now: Seconds) {
         if record.kind == RecordKind::Port {
-            self.records.manual_ports.remove(&record.name);
             if self.records.ports_added_after_sync.remove(&record.name) {
                 return self.tracker.remove_port_without_cool_down(&record.name);
             }

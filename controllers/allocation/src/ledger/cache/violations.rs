@@ -18,7 +18,7 @@ pub(super) struct Violations {
 
 impl LedgerCache {
     pub(crate) fn policy(&self, now: Seconds) -> Policy<'_> {
-        Policy { pools: &self.tracker.pools, ledger: &self.tracker.ledger, now }
+        self.tracker.policy(now)
     }
 
     /// The violations of one Service.

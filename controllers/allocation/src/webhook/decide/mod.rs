@@ -1,28 +1,23 @@
 //! The decision on one create or update of a Service. This module does no I/O.
 //!
-//! The API server calls the webhook in two *stages*, mutating and validating.
+//! The API server calls the webhook in two *stages*, mutating and validating. Both call [`admit`], which has the rules. This module adds
+//! what only a webhook needs:
 //!
-//! | Step | Module | Stages |
-//! | --- | --- | --- |
-//! | Check the values that the Service requests against the rules, and its required pool | `check` | Both |
-//! | Choose the values that it leaves unset, avoiding recently used ones | `choose`, `least_recently_used` | Mutating |
-//! | Note whether waiting a moment could give a better result | `wait_reason` | Mutating |
-//! | Predict whether the API server will reject the request | `outcome` | Mutating |
-//!
-//! The webhook chooses only the kinds of value that a pool or range restricts. The API server checks whether a requested value is free,
-//! and finds every other error in a Service.
+//! | Step | Module |
+//! | --- | --- |
+//! | Turn the chosen values into a patch and a claim | `admitted` |
+//! | Note whether waiting a moment could give a better result | `wait_reason` |
+//! | Predict whether the API server will reject the request | `outcome` |
 
-mod check;
-mod choose;
-mod least_recently_used;
+mod admitted;
 mod outcome;
 mod wait_reason;
 
 use std::collections::BTreeMap;
 
 use rand::Rng;
-use service_allocators::pools::{Allocated, Hints, Seconds, Share, Value, Violation};
-use service_allocators::{Family, RangeUsage};
+use service_allocators::admission::{Admitted, Choose, Refusal, Request, Warning, admit};
+use service_allocators::pools::{Allocated, Hints, Seconds, Share, Value};
 
 pub(super) use self::wait_reason::WaitReason;
 use super::review::{Change, Stage, Verdict};
@@ -38,16 +33,6 @@ pub(super) struct Reason {
     pub(super) value: Option<Value>,
     pub(super) pool: Option<String>,
     pub(super) rule: &'static str,
-}
-
-impl From<&Violation> for Reason {
-    fn from(violation: &Violation) -> Self {
-        Self {
-            value: Some(violation.value),
-            pool: violation.pool().map(str::to_owned),
-            rule: violation.reason(),
-        }
-    }
 }
 
 /// A value that the request or the response sets, as the log describes it.
@@ -79,8 +64,26 @@ pub(super) struct Decision {
 }
 
 impl Decision {
-    fn reject(message: String, reason: Reason) -> Self {
-        Self { verdict: Verdict::Reject(message), reasons: vec![reason], ..Self::default() }
+    fn reject(refusal: &Refusal) -> Self {
+        let wait_reason = match refusal {
+            // The pool may have been created just before the Service.
+            Refusal::PoolRequired(_) => Some(WaitReason::CacheMayLag),
+            Refusal::NoFreeValue { .. } => {
+                Some(refusal.shortage().map_or(WaitReason::CacheMayLag, WaitReason::of))
+            }
+            _ => None,
+        };
+        Self {
+            verdict: Verdict::Reject(refusal.to_string()),
+            reasons: vec![Reason {
+                value: refusal.value(),
+                pool: refusal.pool().map(str::to_owned),
+                rule: refusal.rule(),
+            }],
+            exhausted: refusal.shortage().map_or_default(|shortage| shortage.pools.clone()),
+            wait_reason,
+            ..Self::default()
+        }
     }
 
     pub(super) fn rejects(&self) -> bool {
@@ -114,13 +117,9 @@ impl Input<'_> {
                 let keeps_spec = old.as_ref().is_some_and(|old| old.spec == new.spec);
                 keeps_spec
                     || self.change.has_failed_precondition()
-                    || (!self.cache.has_rules() && !self.change.allocates)
+                    || (!self.cache.tracker.has_rules() && !self.change.allocates)
             }
-            // The mutating stage has already warned if a value comes from outside the Service's pool.
-            Stage::Validate => {
-                let decision = self.validate();
-                !decision.rejects() && decision.reasons.is_empty()
-            }
+            Stage::Validate => self.validate(&mut rand::rng()).reasons.is_empty(),
         }
     }
 
@@ -128,7 +127,7 @@ impl Input<'_> {
     pub(super) fn decide(&self, stage: Stage, share: Share, rng: &mut impl Rng) -> Decision {
         match stage {
             Stage::Mutate => self.mutate(share, rng),
-            Stage::Validate => self.validate(),
+            Stage::Validate => self.validate(rng),
         }
     }
 
@@ -138,7 +137,7 @@ impl Input<'_> {
         Decision {
             verdict: Verdict::Superseded,
             claim: if stage == Stage::Validate && !self.change.dry_run {
-                self.requested()
+                self.change.requested()
             } else {
                 Vec::new()
             },
@@ -147,63 +146,64 @@ impl Input<'_> {
         }
     }
 
+    fn admit(&self, choose: Choose<'_>, rng: &mut impl Rng) -> Result<Admitted, Refusal> {
+        let Change { enforcer, new, old, .. } = self.change;
+        let request = Request {
+            tracker: &self.cache.tracker,
+            enforcer,
+            new,
+            old: old.as_ref(),
+            namespace_labels: Some(self.namespace),
+            required_pool: self.required_pool,
+            now: self.now,
+        };
+        admit(&request, choose, rng)
+    }
+
     fn mutate(&self, share: Share, rng: &mut impl Rng) -> Decision {
-        let required = self.check_required_pool();
-        if required.rejects() {
-            return required;
-        }
-        let checked = self.check(&self.requested());
-        if checked.rejects() {
-            return checked;
-        }
-        let mut decision = self.choose(share, rng);
+        let possibly_held_for = &|value| self.cache.releases.possibly_held_for(value);
+        let choose = Choose::Restricted {
+            share,
+            hints: self.hints,
+            possibly_held_for,
+            is_dry_run: self.change.dry_run,
+        };
+        let mut decision = match self.admit(choose, rng) {
+            Ok(admitted) => self.respond_with(&admitted),
+            Err(refusal @ Refusal::NoFreeValue { .. }) => Decision::reject(&refusal),
+            Err(refusal) => return Decision::reject(&refusal),
+        };
         if decision.wait_reason.is_some() && share != Share::WHOLE {
             // This replica's share may be full although the pool is not.
-            decision = self.choose(Share::WHOLE, rng);
+            return self.mutate(Share::WHOLE, rng);
         }
         decision.wait_reason = decision.wait_reason.max(self.wait_reason_for_request());
-        decision.warnings.extend(required.warnings.into_iter().chain(self.out_of_range()));
         decision
     }
 
-    fn validate(&self) -> Decision {
-        let required = self.check_required_pool();
-        if required.rejects() {
-            return required;
-        }
-        // In a dry run, the API server has filled in placeholders, which may break any rule. The mutating stage has checked the rest.
-        let mut decision =
-            if self.change.dry_run { Decision::default() } else { self.check(&self.requested()) };
-        if let Verdict::Reject(message) = &mut decision.verdict {
-            message.push_str(RETRY_ADVICE);
-        } else {
-            for violation in &self.violations_by_labels() {
-                decision.warnings.push(format!("{violation}; {}", violation.remedy()));
-                decision.reasons.push(violation.into());
+    fn validate(&self, rng: &mut impl Rng) -> Decision {
+        let mut decision = Decision::default();
+        match self.admit(Choose::Done { is_dry_run: self.change.dry_run }, rng) {
+            Ok(admitted) => {
+                for warning in &admitted.warnings {
+                    decision.warnings.push(warning.to_string());
+                    if let Warning::Relabelled(violation) = warning {
+                        let pool = violation.pool().map(str::to_owned);
+                        decision.reasons.push(Reason {
+                            value: Some(violation.value),
+                            pool,
+                            rule: violation.reason(),
+                        });
+                    }
+                }
+            }
+            Err(refusal) => {
+                decision = Decision::reject(&refusal);
+                if refusal.value().is_some() {
+                    decision.verdict = Verdict::Reject(format!("{refusal}{RETRY_ADVICE}"));
+                }
             }
         }
         decision
-    }
-
-    /// The values that the request adds. The audit controllers check the values that the Service already has.
-    fn requested(&self) -> Vec<Value> {
-        self.change.added(&self.change.new)
-    }
-
-    /// Whether the value is a node port that the API server rejects as out of range.
-    fn is_outside_port_range(&self, value: Value) -> bool {
-        let range = self.cache.allocations().ports.limit();
-        matches!(value, Value::Port(port) if range.is_some_and(|range| !range.contains(port)))
-    }
-
-    /// Whether the cluster IPs must be left to the API server. In a dry run, kube-apiserver checks a cluster IP against one of its ranges
-    /// at random, so with several ranges it could reject the address that the webhook chose.
-    fn leaves_addresses_to_server(&self) -> bool {
-        self.change.dry_run
-            && [Family::V4, Family::V6].into_iter().any(|family| self.ranges(family).nth(1).is_some())
-    }
-
-    fn ranges(&self, family: Family) -> impl Iterator<Item = RangeUsage> {
-        self.cache.allocations().addresses.usage().filter(move |range| range.prefix.family() == family)
     }
 }

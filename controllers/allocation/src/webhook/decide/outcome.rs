@@ -5,6 +5,8 @@
 //! The prediction only shortens the request's claim. It never changes which addresses and ports are chosen, because the server's validation
 //! rules may differ from ours.
 
+use service_allocators::admission::prepared;
+use service_allocators::pools::Value;
 use service_api::errors::{ErrorKind, FieldError};
 use service_api::service::{validate_create, validate_update};
 
@@ -16,14 +18,15 @@ const FILLED_IN: [&str; 4] =
 
 impl Input<'_> {
     pub(in crate::webhook) fn is_expected_to_fail(&self) -> bool {
-        self.requested()
-            .into_iter()
-            .any(|value| self.cache.is_stored(value) || self.is_outside_port_range(value))
-            || self.is_invalid()
+        let ports = &self.cache.allocations().ports;
+        let is_refused = |value| {
+            self.cache.is_stored(value) || matches!(value, Value::Port(port) if ports.is_beyond_limit(port))
+        };
+        self.change.requested().into_iter().any(is_refused) || self.is_invalid()
     }
 
     fn is_invalid(&self) -> bool {
-        let service = self.change.prepared();
+        let service = prepared(&self.change.new, self.change.old.as_ref(), true);
         let errors = match &self.change.old {
             Some(old) => validate_update(&service, old),
             None => validate_create(&service),

@@ -1,6 +1,6 @@
 //! Finds reasons to decide a request again shortly, because the cache may be about to change.
 
-use service_allocators::pools::Value;
+use service_allocators::pools::{Shortage, Value};
 
 use super::Input;
 use crate::ledger::Record;
@@ -16,6 +16,12 @@ pub(in crate::webhook) enum WaitReason {
     PendingClaims,
 }
 
+impl WaitReason {
+    pub(super) const fn of(shortage: &Shortage) -> Self {
+        if shortage.pending { Self::PendingClaims } else { Self::CacheMayLag }
+    }
+}
+
 impl Input<'_> {
     pub(super) fn wait_reason_for_request(&self) -> Option<WaitReason> {
         if self.has_leftover_ip_address() {
@@ -27,7 +33,8 @@ impl Input<'_> {
     /// Whether the Service requests a pool value that seems to be in use. The value may have just been released, in which
     /// case the pool may withhold it for a cool-down period.
     fn requests_used_value(&self) -> bool {
-        self.requested()
+        self.change
+            .requested()
             .into_iter()
             .any(|value| self.cache.is_in_a_pool(value) && self.cache.allocations().contains(value))
     }
@@ -40,7 +47,7 @@ impl Input<'_> {
         let is_wanted = |value: Value| {
             pools.reserved_for(value) == Some(key)
                 || pools.last_owner(value) == Some(key)
-                || (self.cache.is_in_a_pool(value) && self.requested().contains(&value))
+                || (self.cache.is_in_a_pool(value) && self.change.requested().contains(&value))
         };
         self.change.old.is_none()
             && self.cache.records_of(key).filter_map(Record::address).map(Value::Address).any(is_wanted)

@@ -1,0 +1,140 @@
+//! What a client should know about an admitted request.
+
+use std::net::IpAddr;
+
+use super::{Admitted, Choose, NO_LABELS, Refusal, Request, labels_of};
+use crate::pools::{Kind, UnusedCause, UnusedReservation, Value, Violation, values_of};
+use crate::{Family, ServicePrefix};
+
+/// A warning lists at most this many ranges.
+const MAX_LISTED_RANGES: usize = 3;
+
+/// A warning for the client.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Warning {
+    /// The Service's pool has no value for it.
+    #[error("{0}")]
+    Shortage(String),
+    /// The request breaks a rule, but the Service is exempt.
+    #[error(transparent)]
+    Waived(Refusal),
+    /// A value is outside the Service's pool, which allows that.
+    #[error("{0}")]
+    Fallback(Violation),
+    /// The API server may still hold a value for a request that failed.
+    #[error("{0}")]
+    Leak(String),
+    /// The Service does not get a value that is reserved for it.
+    #[error("{}", .0.message)]
+    UnusedReservation(UnusedReservation),
+    /// A reserved node port may have gone to the wrong port.
+    #[error("{0}")]
+    AmbiguousReservation(String),
+    /// The Service's pool has addresses, but the cluster has no ServiceCIDRs.
+    #[error("ServicePool addresses are ignored: they need the ServiceCIDR API of Kubernetes 1.33 or later")]
+    AddressesIgnored,
+    /// kube-apiserver will refuse a requested address, without naming its ranges.
+    #[error("{address} is not a usable address of any ServiceCIDR; usable ranges: {}", list(.ranges))]
+    OutOfRange {
+        /// The address.
+        address: IpAddr,
+        /// The ready ranges of its family.
+        ranges: Vec<ServicePrefix>,
+    },
+    /// With its new labels, the Service breaks a rule by a value that it keeps.
+    #[error("{0}; {remedy}", remedy = .0.remedy())]
+    Relabelled(Violation),
+}
+
+fn list(ranges: &[ServicePrefix]) -> String {
+    let listed =
+        ranges.iter().take(MAX_LISTED_RANGES).map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    match ranges.len().saturating_sub(MAX_LISTED_RANGES) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
+impl Warning {
+    /// The reason of an Event for a warning that only the request itself shows. The audits find the others in the stored Service.
+    pub fn event_reason(&self) -> Option<&'static str> {
+        match self {
+            Self::AmbiguousReservation(_) => Some("AmbiguousReservation"),
+            Self::Waived(refusal @ Refusal::PoolRequired(_)) => Some(refusal.rule()),
+            _ => None,
+        }
+    }
+}
+
+impl Request<'_> {
+    /// `has_chosen` is whether the Service lacked a value that the caller or kube-apiserver chooses now.
+    pub(super) fn warnings(&self, admitted: &Admitted, choose: Choose<'_>, has_chosen: bool) -> Vec<Warning> {
+        // A webhook has two stages, and only the second sees every change of labels.
+        if matches!(choose, Choose::Done { .. }) {
+            return self.relabelling_warnings(admitted);
+        }
+        let Admitted { service, added, shortage, .. } = admitted;
+        let mut warnings =
+            Vec::from_iter(shortage.as_ref().map(|shortage| Warning::Shortage(shortage.message.clone())));
+        warnings.extend(self.broken_rules(service, added).into_iter().map(Warning::Waived));
+        warnings.extend(
+            self.violations(service, added).into_iter().filter(Violation::is_fallback).map(Warning::Fallback),
+        );
+        if let Choose::Restricted { hints, .. } = choose {
+            warnings.extend(added.iter().filter_map(|value| hints.leak_notice(*value)).map(Warning::Leak));
+        }
+
+        let mut unused = self.policy().unused_reservations(service, self.old);
+        // The controller may still assign a reserved value.
+        unused.retain(|unused| !(matches!(choose, Choose::Later) && unused.cause == UnusedCause::OtherValue));
+        warnings.extend(unused.into_iter().map(Warning::UnusedReservation));
+        let ambiguous = self.policy().ambiguous_reservations(service, self.old, &values_of(self.new));
+        warnings.extend(ambiguous.into_iter().map(Warning::AmbiguousReservation));
+
+        warnings.extend(self.ignores_addresses().then_some(Warning::AddressesIgnored));
+        warnings.extend(
+            self.unmet_requirement().filter(|_| has_chosen || !added.is_empty()).map(Warning::Waived),
+        );
+        if matches!(choose, Choose::Restricted { .. }) {
+            warnings.extend(self.out_of_range());
+        } else {
+            warnings.extend(self.relabelling_warnings(admitted));
+        }
+        warnings
+    }
+
+    fn ignores_addresses(&self) -> bool {
+        self.old.is_none() && !self.knows_addresses() && {
+            let membership = self
+                .tracker
+                .pools
+                .membership(labels_of(self.new), self.namespace_labels.unwrap_or(&NO_LABELS));
+            membership.pool(Kind::V4).or(membership.pool(Kind::V6)).is_some()
+        }
+    }
+
+    fn out_of_range(&self) -> Option<Warning> {
+        let addresses = &self.tracker.ledger.addresses;
+        let address = super::added(self.new, self.old).into_iter().find_map(|value| match value {
+            Value::Address(address) if !addresses.is_usable(address) => Some(address),
+            _ => None,
+        })?;
+        let ready =
+            addresses.usage().filter(|range| range.ready && range.prefix.family() == Family::of(address));
+        let ranges: Vec<_> = ready.map(|range| range.prefix).collect();
+        (!ranges.is_empty()).then_some(Warning::OutOfRange { address, ranges })
+    }
+
+    /// The violations that an update causes by changing the labels of a Service that is not exempt.
+    fn relabelling_warnings(&self, Admitted { service, added, .. }: &Admitted) -> Vec<Warning> {
+        let Some(old) = self.old.filter(|old| labels_of(old) != labels_of(service) && !self.is_exempt())
+        else {
+            return Vec::new();
+        };
+        let mut kept = values_of(service);
+        kept.retain(|value| !added.contains(value));
+        let (before, after) = (self.violations(old, &kept), self.violations(service, &kept));
+        after.into_iter().filter(|violation| !before.contains(violation)).map(Warning::Relabelled).collect()
+    }
+}
