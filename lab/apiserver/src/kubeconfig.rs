@@ -55,7 +55,7 @@ pub(crate) fn destination(path: &Path) -> io::Result<PathBuf> {
 
 /// Whether a kubeconfig has exactly one cluster, one user and one context, and that cluster is a lab.
 fn is_only_for_a_lab(text: &str) -> bool {
-    let config: Value = serde_saphyr::from_str(text).unwrap_or_default();
+    let config: Value = service_yaml::parse(text, serde_saphyr::Options::default()).unwrap_or_default();
     let has_one = |list: &str| config[list].as_array().is_some_and(|entries| entries.len() == 1);
     let ca = config["clusters"][0]["cluster"]["certificate-authority-data"].as_str().unwrap_or_default();
     let pem = STANDARD.decode(ca).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! kube-proxy's configuration file (`KubeProxyConfiguration`, `kubeproxy.config.k8s.io/v1alpha1`).
 
 use serde_json::Value;
-use service_client::settings_file::exceeded_yaml_limit;
+use service_client::settings_file;
 
 const KIND: &str = "KubeProxyConfiguration";
 const GROUP: &str = "kubeproxy.config.k8s.io/";
@@ -24,15 +24,10 @@ pub enum ConfigFileError {
 
 /// The `KubeProxyConfiguration` among the YAML documents of a file, without its null fields.
 pub fn parse(text: &str) -> Result<Value, ConfigFileError> {
-    // kube-proxy accepts duplicate keys, which occur when a script appends a key that the file already has.
-    let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
-    let documents: Vec<Value> =
-        serde_saphyr::from_str_multiple_with_options(text, options).map_err(|error| {
-            let message = || error.to_string().trim_start_matches("error: ").to_owned();
-            ConfigFileError::Parse(exceeded_yaml_limit(&error).unwrap_or_else(message))
-        })?;
+    let documents =
+        settings_file::documents(text).map_err(|error| ConfigFileError::Parse(error.to_string()))?;
     let mut matching = documents.iter().filter(|document| document["kind"] == KIND);
-    let mut document = matching.next().or(documents.first()).cloned().unwrap_or_default();
+    let document = matching.next().or(documents.first()).cloned().unwrap_or_default();
     if matching.next().is_some() {
         return Err(ConfigFileError::Parse(format!("the file has more than one {KIND}")));
     }
@@ -41,15 +36,7 @@ pub fn parse(text: &str) -> Result<Value, ConfigFileError> {
     if kind != KIND || !api_version.starts_with(GROUP) {
         return Err(ConfigFileError::Kind { kind, api_version });
     }
-    remove_nulls(&mut document);
     Ok(document)
-}
-
-fn remove_nulls(value: &mut Value) {
-    if let Value::Object(fields) = value {
-        fields.retain(|_, value| !value.is_null());
-        fields.values_mut().for_each(remove_nulls);
-    }
 }
 
 #[cfg(test)]
@@ -79,6 +66,20 @@ mod tests {
     fn parse_uses_the_last_duplicate_key_like_kube_proxy() {
         let text = "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nmode: ''\nmode: ipvs\n";
         assert_eq!(parse(text).unwrap()["mode"], "ipvs");
+    }
+
+    #[test]
+    fn comments_and_scalars_are_read_like_kube_proxy() {
+        let text = format!(
+            "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nhostnameOverride: 41e7093\n\
+            conntrack:\n{}  min: 0120\n",
+            "  # maxPerCore: 0\n".repeat(33)
+        );
+        let file = parse(&text).unwrap();
+        assert_eq!(
+            (file["hostnameOverride"].as_str(), file["conntrack"]["min"].as_u64()),
+            (Some("41e7093"), Some(80))
+        );
     }
 
     #[test]

@@ -1,9 +1,11 @@
-//! The limits on the files that configure the program, such as a kubeconfig. `docs/limits.md` lists them.
+//! Reads the files that configure the program, such as a kubeconfig. `docs/limits.md` lists their limits.
 
 use std::io::{self, Read};
 
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use serde_saphyr::budget::BudgetBreach;
-use serde_saphyr::{Budget, Error};
+use serde_saphyr::{Budget, DuplicateKeyPolicy, Error};
 
 /// Reads a text of at most `mebibytes` MiB.
 pub fn read_limited(reader: impl Read, mebibytes: u64) -> io::Result<String> {
@@ -17,12 +19,59 @@ pub fn read_limited(reader: impl Read, mebibytes: u64) -> io::Result<String> {
     }
 }
 
+/// Why a file is invalid. The message never quotes a value, because that could be a credential.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidFile(String);
+
+/// Parses the YAML documents of a file. As in Kubernetes' components, the last of several equal keys wins, and a null field is unset.
+pub fn documents(text: &str) -> Result<Vec<Value>, InvalidFile> {
+    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
+    let mut documents = service_yaml::parse_all(text, options).map_err(|error| {
+        let syntax = || format!("invalid YAML: {}", service_yaml::describe(&error));
+        InvalidFile(exceeded_yaml_limit(&error).unwrap_or_else(syntax))
+    })?;
+    documents.iter_mut().for_each(remove_nulls);
+    Ok(documents)
+}
+
+/// Parses and decodes the first document of a file.
+pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, InvalidFile> {
+    decode(documents(text)?.into_iter().next().unwrap_or_default(), "", text)
+}
+
+/// Decodes a value that is at `path` in `text`. An error names the line and the field.
+pub(crate) fn decode<T: DeserializeOwned>(value: Value, path: &str, text: &str) -> Result<T, InvalidFile> {
+    serde_path_to_error::deserialize(value).map_err(|error| {
+        let field = format!("{path}.{}", error.path());
+        let field = field.trim_matches('.');
+        let cause = error.inner().to_string();
+        let cause = match cause.rsplit_once(", expected ").map(|(_, expected)| expected) {
+            Some(expected) if expected.starts_with("struct ") => "expected a map".to_owned(),
+            Some(expected) => format!("expected {expected}"),
+            None => cause,
+        };
+        let line = 1 + service_yaml::locate::lines_above(text, field);
+        InvalidFile(format!("line {line}: {field}{}{cause}", if field.is_empty() { "" } else { ": " }))
+    })
+}
+
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        _ => {}
+    }
+}
+
 /// Describes the default limit of the YAML parser that caused `error`, if any. The parser's own message is in debug notation.
-#[must_use]
-pub fn exceeded_yaml_limit(error: &Error) -> Option<String> {
+fn exceeded_yaml_limit(error: &Error) -> Option<String> {
     let budget = Budget::default();
     let too_many_values = || format!("{} values once its YAML aliases are expanded", budget.max_nodes);
-    let limit = match error.without_snippet() {
+    let limit = match error {
         Error::AliasError { error, .. } => return exceeded_yaml_limit(error),
         Error::Budget { breach, .. } => match breach {
             BudgetBreach::Depth { .. } => format!("{} levels of nesting", budget.max_depth),
@@ -67,20 +116,16 @@ mod tests {
     #[case::documents("---\na: 1\n".repeat(1025), "1024 documents")]
     #[case::ratio(format!("a: &a x\nb: [{}]", "*a,".repeat(100)), "10 YAML aliases per anchor")]
     fn an_exceeded_limit_is_named(#[case] text: String, #[case] limit: &str) {
-        let error = serde_saphyr::from_multiple::<serde_json::Value>(&text).unwrap_err();
         assert_eq!(
-            exceeded_yaml_limit(&error),
-            Some(format!("the file exceeds the limit of {limit}")),
-            "{error}"
+            documents(&text).unwrap_err().to_string(),
+            format!("the file exceeds the limit of {limit}")
         );
     }
 
     #[test]
     fn a_syntax_error_is_not_a_limit() {
-        assert_eq!(
-            exceeded_yaml_limit(&serde_saphyr::from_multiple::<serde_json::Value>("a: [").unwrap_err()),
-            None
-        );
+        let error = documents("a: 1\nb: c: d").unwrap_err().to_string();
+        assert!(error.starts_with("invalid YAML: line 2: "), "{error}");
     }
 
     #[test]

@@ -24,7 +24,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("runtime", &["api"]),
     ("runtime/telemetry", &["runtime/controller"]),
     ("runtime/controller", &["runtime/client"]),
-    ("runtime/client", &["runtime/tls"]),
+    ("runtime/client", &["runtime/tls", "runtime/yaml"]),
 ];
 
 fn is_in(folder: &str, parent: &str) -> bool {

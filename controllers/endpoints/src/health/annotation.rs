@@ -145,7 +145,7 @@ impl HealthCheck {
             return Err(InvalidCheck::TooLong);
         }
         let value: Value = serde_json::from_str(text)
-            .or_else(|_| serde_saphyr::from_str(text))
+            .or_else(|_| service_yaml::parse(text, serde_saphyr::Options::default()))
             .map_err(|error| malformed(&error))?;
         let probe: Probe = serde_path_to_error::deserialize(value).map_err(|error| unsupported(&error))?;
         let (port, http) = match (probe.tcp_socket, probe.http_get) {

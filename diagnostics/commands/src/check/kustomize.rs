@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use crate::input::{self, Kustomization};
 use serde_json::Value;
-use service_client::terminal::printable;
+use service_client::{settings_file, terminal::printable};
 
 use crate::check::args::CheckArgs;
 
@@ -100,7 +100,7 @@ pub(super) async fn render(
 /// Call this only after rendering succeeded. Otherwise the bases may form a cycle, and the recursion would not end.
 pub(super) fn rendered_charts(kustomization: &Kustomization) -> HashSet<PathBuf> {
     let text = std::fs::read_to_string(kustomization.file()).unwrap_or_default();
-    let content: Value = serde_saphyr::from_str(&text).unwrap_or_default();
+    let content: Value = settings_file::parse(&text).unwrap_or_default();
     let home =
         kustomization.directory().join(content["helmGlobals"]["chartHome"].as_str().unwrap_or("charts"));
     let charts = content["helmCharts"].as_array().into_iter().flatten().filter_map(|chart| {

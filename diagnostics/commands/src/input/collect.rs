@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use service_yaml::locate;
 
 use super::error::{DumpError, Problem, without_position};
+use super::limits;
 use super::piece::{Entry, Object, Origin, report_comment_instead};
 use super::summary::{Summary, Unread};
-use super::{limits, locate};
 
 /// Objects of these kinds are assumed to be `v1` if they lack an `apiVersion`.
 const CORE_KINDS: [&str; 5] = ["Service", "Pod", "Node", "Endpoints", "Event"];

@@ -1,10 +1,8 @@
-//! Parses any YAML with the `serde_saphyr` library, following kubectl's rules and enforcing the input limits.
+//! Parses one YAML document within the input limits, and says what is wrong with it.
 
 use serde_json::Value;
 use serde_saphyr::budget::BudgetBreach;
-use serde_saphyr::{
-    DuplicateKeyPolicy, Error, MessageFormatter as _, NonFiniteFloatPolicy, UserMessageFormatter,
-};
+use serde_saphyr::{DuplicateKeyPolicy, Error, MessageFormatter as _, UserMessageFormatter};
 
 use super::error::Problem;
 use super::limits;
@@ -23,12 +21,8 @@ pub(super) fn parse(text: &str) -> Result<Value, (usize, Problem)> {
             enforce_alias_anchor_ratio: false,
         },
         duplicate_keys: DuplicateKeyPolicy::LastWins,
-        legacy_octal_numbers: true,
-        non_finite_float_policy: NonFiniteFloatPolicy::AsString,
-        emit_comments: false,
-        with_snippet: false,
     };
-    serde_saphyr::from_str_with_options(text, options).map(with_integers).map_err(|error| {
+    service_yaml::parse(text, options).map_err(|error| {
         let line = error.location().and_then(|location| usize::try_from(location.line()).ok()).unwrap_or(1);
         let line_offset = line.min(text.lines().count()).saturating_sub(1);
         let is_template = |line: &str| line.contains("{{") && line.contains("}}");
@@ -48,24 +42,6 @@ pub(super) fn parse(text: &str) -> Result<Value, (usize, Problem)> {
             problem => (line_offset, problem),
         }
     })
-}
-
-/// Converts whole floating-point numbers to integers, because kubectl sends `80.0` as `80`.
-fn with_integers(mut value: Value) -> Value {
-    let mut unvisited = vec![&mut value];
-    while let Some(value) = unvisited.pop() {
-        match value {
-            Value::Array(items) => unvisited.extend(items),
-            Value::Object(fields) => unvisited.extend(fields.values_mut()),
-            Value::Number(number) if number.is_f64() => {
-                if let Some(Ok(whole)) = number.to_string().strip_suffix(".0").map(str::parse::<i64>) {
-                    *number = whole.into();
-                }
-            }
-            _ => {}
-        }
-    }
-    value
 }
 
 /// Whether a line has a no-break space in its indentation or after a key. This can happen when text is copied from a web page.

@@ -21,7 +21,6 @@ mod library;
 mod limits;
 mod live;
 mod load;
-mod locate;
 mod parallel;
 mod piece;
 mod stream;

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use service_yaml::locate;
 
 use super::error::{Problem, without_position};
 use super::head::Head;
 use super::summary::Unread;
-use super::{library, limits, locate};
+use super::{library, limits};
 
 const REDACTED: &str = "***HIDDEN***";
 

@@ -194,6 +194,18 @@ fn yaml_scalars_are_parsed_as_kubectl_parses_them() {
     );
 }
 
+#[test]
+fn comments_hide_neither_an_anchor_nor_the_line_of_an_error() {
+    let comments = "  # old\n".repeat(33);
+    let list =
+        format!("apiVersion: v1\nitems:\n- spec:\n{comments}    a: &a b\n  apiVersion: v1\n  kind: Pod\n");
+    let service = "- apiVersion: v1\n  kind: Service\n  metadata: {name: *a}\nkind: List\n";
+    assert_eq!(outcome_of_bytes(list + service), "Pod/-@3 Service/b@40");
+    let error =
+        outcome_of_bytes(format!("apiVersion: v1\nkind: Service\nspec:\n  ports:\n{comments}  - port: x\n"));
+    assert!(error.starts_with("f:38: "), "{error}");
+}
+
 #[rstest]
 #[case("apiVersion: v1\nitems: null\nkind: PodList\n")]
 #[case(r#"{"kind": "PodList", "apiVersion": "v1", "items": []}"#)]

@@ -1,9 +1,11 @@
 //! Splits one YAML document into pieces by indentation. Each item of a Kubernetes list becomes a piece. Any other document is a single
 //! piece.
 
+use service_yaml::locate;
+
 use super::error::Problem;
+use super::limits;
 use super::piece::{Entry, Piece, Role, Text};
-use super::{limits, locate};
 
 /// The top-level keys that occur exactly once in every object.
 const TYPE_KEYS: [&[u8]; 2] = [b"apiVersion:", b"kind:"];

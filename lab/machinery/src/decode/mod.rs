@@ -184,23 +184,6 @@ pub(crate) fn value(text: &[u8]) -> Result<Value, String> {
     })
 }
 
-/// Converts floats without a fractional part to integers, as Go does when it fills a struct from a map.
-pub(crate) fn whole_floats_to_integers(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(whole_floats_to_integers),
-        Value::Object(map) => map.values_mut().for_each(whole_floats_to_integers),
-        Value::Number(number) => {
-            if let Some(whole) = number.as_f64().filter(|f| number.is_f64() && f.fract() == 0.0) {
-                // A number outside the range of `i64` stays a float.
-                if let Ok(integer) = format!("{whole:.0}").parse::<i64>() {
-                    *value = integer.into();
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
 /// Sets `apiVersion` and `kind`.
 pub fn with_type_meta(kind: &'static KindSchema, mut map: serde_json::Map<String, Value>) -> Value {
     map.insert("apiVersion".to_owned(), kind.api_version.into());

@@ -33,9 +33,7 @@ pub fn to_json(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), String> {
         }
         other => other,
     };
-    let mut value = value.map_err(|error| describe_error(&error))?;
-    // Go writes a number without a fraction as an integer.
-    super::whole_floats_to_integers(&mut value);
+    let value = value.map_err(|error| describe_error(&error))?;
     let json = serde_json::to_vec(&value).map_err(|e| e.to_string())?;
     Ok((json, duplicate_key_errors))
 }
@@ -51,9 +49,9 @@ pub(crate) fn warning(finding: String) -> String {
     }
 }
 
-/// Describes a parse error. Errors about limits and aliases use Go's messages. Other errors use the parser's message, with line and column.
+/// Describes a parse error. Errors about limits and aliases use Go's messages. Other errors use the parser's message.
 fn describe_error(error: &Error) -> String {
-    match error.without_snippet() {
+    match error {
         Error::AliasError { error, .. } => describe_error(error),
         Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => {
             format!("yaml: exceeded max depth of {MAX_DEPTH}")
@@ -68,16 +66,14 @@ fn describe_error(error: &Error) -> String {
         | Error::AliasExpansionLimitExceeded { .. } => {
             "yaml: document contains excessive aliasing".to_owned()
         }
-        Error::Budget { .. } => {
-            "yaml: document has too many nodes, anchors, aliases, merges or comments".to_owned()
-        }
+        Error::Budget { .. } => "yaml: document has too many nodes, anchors, aliases or merges".to_owned(),
         Error::RecursiveReferencesRequireWeakTypes { location } => {
             format!("yaml: line {}: an anchor's value contains itself", location.line())
         }
         Error::NonFiniteFloat { value, location } => {
             format!("yaml: line {}: json: unsupported value: {value}", location.line())
         }
-        other => format!("yaml: {other}"),
+        other => format!("yaml: {}", service_yaml::describe(other)),
     }
 }
 
@@ -112,7 +108,6 @@ fn parse(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Value, Error>
     // Each alias expands to the size of its anchor, so the total expansion is limited in proportion to the body's length.
     let options = serde_saphyr::options! {
         duplicate_keys: duplicate_keys,
-        with_snippet: false,
         budget: serde_saphyr::budget! {
             max_depth: MAX_DEPTH,
             max_total_scalar_bytes: 4 * length + ALIAS_EXTRA_BYTES,
@@ -120,7 +115,7 @@ fn parse(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Value, Error>
         },
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: length + ALIAS_EXTRA_VALUES },
     };
-    serde_saphyr::from_str_with_options(text, options)
+    service_yaml::parse(text, options)
 }
 
 #[cfg(test)]
@@ -136,6 +131,8 @@ mod tests {
     #[case("a: &x {b: 1}\nc: *x\n", r#"{"a":{"b":1},"c":{"b":1}}"#)]
     #[case("a: 1.5\nb: 0x10\nc: ~\n", r#"{"a":1.5,"b":16,"c":null}"#)]
     #[case("{\"a\": [1, 2]}", r#"{"a":[1,2]}"#)]
+    #[case("port: 0120\ncommit: 12e3456\n", r#"{"commit":"12e3456","port":80}"#)]
+    #[case(&format!("ports:\n{}- 80\n", "# - 81\n".repeat(33)), r#"{"ports":[80]}"#)]
     #[case("port: 80.0\n", r#"{"port":80}"#)]
     #[case("a: 1\n---\nb: 2\n", r#"{"a":1}"#)]
     #[case("# note\n---\na: 1\n--- # next\nb: [\n", r#"{"a":1}"#)]

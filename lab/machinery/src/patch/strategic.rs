@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::directive::{DIRECTIVE, PatchError, is_replace, missing_merge_key};
 use super::{go, go_kind};
-use crate::decode::{self, FieldValidation, bad_request, typed, whole_floats_to_integers};
+use crate::decode::{self, FieldValidation, bad_request, typed};
 use crate::schema::{Field, KindSchema, Scalar, Type};
 
 const RETAIN_KEYS: &str = "$retainKeys";
@@ -20,7 +20,7 @@ const ORDER_PREFIX: &str = "$setElementOrder/";
 /// Returns 400 if the body is not a JSON object.
 pub(super) fn read(body: &[u8], validation: FieldValidation) -> Result<(Value, Vec<String>), Box<Status>> {
     let mut patch = decode::value(body).map_err(bad_request)?;
-    whole_floats_to_integers(&mut patch);
+    service_yaml::whole_floats_to_integers(&mut patch);
     match patch {
         Value::Object(_) => {}
         Value::Null => return Ok((Value::Object(Map::new()), Vec::new())),

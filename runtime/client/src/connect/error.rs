@@ -6,7 +6,6 @@ use kube::config::{InClusterError, KubeconfigError};
 
 use super::{kubeconfig::FileError, tls, token_file::TokenFileError};
 use crate::error::{single_line, with_causes};
-use crate::settings_file::exceeded_yaml_limit;
 
 /// How long to wait for the API server at start-up.
 pub(super) const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -120,17 +119,13 @@ impl ClusterError {
     }
 }
 
-/// Describes a kubeconfig error. kube's own messages repeat the path in debug notation, and include the parser's `error:` prefix.
+/// Describes a kubeconfig error. kube's own messages repeat the path in debug notation.
 fn describe_kubeconfig(error: &FileError) -> String {
     match error {
         FileError::Read(KubeconfigError::ReadConfig(source, _)) => {
             format!("{source}; check --kubeconfig or KUBECONFIG")
         }
-        FileError::Read(KubeconfigError::Parse(error)) if let Some(limit) = exceeded_yaml_limit(error) => {
-            limit
-        }
-        // The further lines of a parser's error quote the file, and so its credentials.
-        error => with_causes(error).lines().next().unwrap_or_default().replacen("YAML: error: ", "YAML: ", 1),
+        error => with_causes(error),
     }
 }
 

@@ -1,4 +1,6 @@
 //! Reads kubeconfig files, selects a context, and returns the settings of a client.
+//!
+//! Only the selected context, cluster and user are decoded, because kubectl also accepts incomplete entries that it does not use.
 
 use std::{
     fs::File,
@@ -8,13 +10,13 @@ use std::{
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use kube::{
     Config,
-    config::{Cluster, Context, ExecAuthCluster, Kubeconfig, KubeconfigError},
+    config::{AuthInfo, Cluster, ExecAuthCluster, KubeconfigError},
 };
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Value, json};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Map, Value};
 
 use super::proxy::{Environment, ProxyError};
-use crate::settings_file::read_limited;
+use crate::settings_file::{self, InvalidFile, read_limited};
 
 /// The largest kubeconfig file, which has room for thousands of clusters with inline certificates.
 const MAX_MEBIBYTES: u64 = 64;
@@ -22,9 +24,12 @@ const MAX_MEBIBYTES: u64 = 64;
 /// Why no server can be determined from a kubeconfig.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// The file cannot be read or parsed.
+    /// The file, or a URL or certificate in it, cannot be read.
     #[error(transparent)]
     Read(#[from] KubeconfigError),
+    /// The file is not valid YAML, or a field has the wrong type.
+    #[error(transparent)]
+    Invalid(#[from] InvalidFile),
     /// The kubeconfig selects no context.
     #[error(
         "no current-context is set; use --context or `kubectl config use-context NAME` (available: {})",
@@ -99,110 +104,150 @@ impl LoadedKubeconfig {
     }
 }
 
-/// Merges `files` as kubectl does (the first file to set a value wins) and selects a context. An error names the files at fault.
+/// An error, with the files at fault.
+type Failure = (PathBuf, Box<FileError>);
+
+/// One kubeconfig file.
+struct Source<'a> {
+    file: &'a Path,
+    text: String,
+    documents: Vec<Document>,
+}
+
+/// A YAML document of a kubeconfig, with its entries still undecoded.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Document {
+    current_context: String,
+    contexts: Vec<Value>,
+    clusters: Vec<Value>,
+    users: Vec<Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Context {
+    cluster: String,
+    user: String,
+    namespace: Option<String>,
+}
+
+impl<'a> Source<'a> {
+    /// Reads a file, in UTF-8 or in UTF-16 with a byte order mark.
+    fn read(file: &'a Path) -> Result<Self, FileError> {
+        let text = File::open(file)
+            .and_then(|opened| {
+                read_limited(
+                    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(opened),
+                    MAX_MEBIBYTES,
+                )
+            })
+            .map_err(|error| KubeconfigError::ReadConfig(error, file.to_owned()))?;
+        Self::parse(file, text)
+    }
+
+    fn parse(file: &'a Path, text: String) -> Result<Self, FileError> {
+        let decode = |document| settings_file::decode(document, "", &text);
+        let documents = settings_file::documents(&text)?.into_iter().map(decode).collect::<Result<_, _>>()?;
+        Ok(Self { file, text, documents })
+    }
+
+    /// The entries of a kind (`context`, `cluster` or `user`), each with its position and its name.
+    fn entries(&self, kind: &str) -> impl Iterator<Item = (usize, &str, &Value)> {
+        let lists = self.documents.iter().map(move |document| match kind {
+            "context" => &document.contexts,
+            "cluster" => &document.clusters,
+            _ => &document.users,
+        });
+        let entries = lists.flat_map(|entries| entries.iter().enumerate());
+        entries.filter_map(|(position, entry)| Some((position, entry["name"].as_str()?, entry)))
+    }
+}
+
+/// Decodes the first entry with this kind and name, and returns it with its file.
+fn find<'a, T: DeserializeOwned>(
+    sources: &[Source<'a>],
+    kind: &str,
+    name: &str,
+) -> Result<Option<(T, &'a Path)>, Failure> {
+    for source in sources {
+        if let Some((position, _, entry)) = source.entries(kind).find(|(_, other, _)| *other == name) {
+            let section = normalized(&entry[kind]);
+            return settings_file::decode(section, &format!("{kind}s[{position}].{kind}"), &source.text)
+                .map(|section| Some((section, source.file)))
+                .map_err(|error| (source.file.to_owned(), Box::new(error.into())));
+        }
+    }
+    Ok(None)
+}
+
+/// Merges `files` as kubectl does (the first file to set a value wins) and selects a context.
 pub(super) fn read(
     files: &[PathBuf],
     context: Option<&str>,
     server: Option<&http::Uri>,
     environment: &Environment,
-) -> Result<LoadedKubeconfig, (PathBuf, Box<FileError>)> {
-    let (mut merged, mut sources) = (Kubeconfig::default(), Vec::new());
-    for file in files {
-        let failed = |error: KubeconfigError| (file.clone(), Box::new(FileError::from(error)));
-        let mut next = read_file(file).map_err(failed)?;
-        // kubectl writes an empty string for an unset context.
-        next.current_context.take_if(|name| name.is_empty());
-        merged = merged.merge(next.clone()).map_err(failed)?;
-        sources.push((file.as_path(), next));
-    }
-    if let Some(server) = server {
-        for cluster in merged.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
-            cluster.server = Some(server.to_string());
-        }
-    }
-    select_context(merged, &sources, context, environment).map_err(|error| {
-        let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
-        (names.join(":").into(), Box::new(error))
-    })
+) -> Result<LoadedKubeconfig, Failure> {
+    let sources =
+        files.iter().map(|file| Source::read(file).map_err(|error| (file.clone(), Box::new(error))));
+    select_context(&sources.collect::<Result<Vec<_>, _>>()?, context, server, environment)
 }
 
-/// Reads one file, in UTF-8 or in UTF-16 with a byte order mark. `Kubeconfig::read_from` is not used, because it has no size limit.
-fn read_file(file: &Path) -> Result<Kubeconfig, KubeconfigError> {
-    let text = File::open(file)
-        .and_then(|opened| {
-            read_limited(
-                DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(opened),
-                MAX_MEBIBYTES,
-            )
-        })
-        .map_err(|error| KubeconfigError::ReadConfig(error, file.to_owned()))?;
-    // For an `auth-provider` without settings, kubectl writes null in YAML and in JSON, but kube requires a map.
-    let text = text.replace(" config: null", " config: {}").replace(r#""config": null"#, r#""config": {}"#);
-    let mut kubeconfig = Kubeconfig::from_yaml(&text)?;
-    resolve_paths(&mut kubeconfig, file.parent().unwrap_or(file));
-    Ok(kubeconfig)
-}
-
-/// Paths in a kubeconfig are relative to its directory. A command without a separator is looked up in `PATH` instead.
-fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
-    let resolve = |path: Option<&mut String>| {
-        if let Some(path) = path.filter(|path| !path.is_empty()) {
-            *path = directory.join(&*path).to_string_lossy().into_owned();
-        }
-    };
-    for cluster in kubeconfig.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
-        resolve(cluster.certificate_authority.as_mut());
-    }
-    for user in kubeconfig.auth_infos.iter_mut().filter_map(|named| named.auth_info.as_mut()) {
-        resolve(user.client_certificate.as_mut());
-        resolve(user.client_key.as_mut());
-        resolve(user.token_file.as_mut());
-        let command = user.exec.as_mut().and_then(|exec| exec.command.as_mut());
-        resolve(command.filter(|command| command.contains(std::path::MAIN_SEPARATOR)));
-    }
-}
-
-/// Selects a context of the kubeconfig that was merged from `sources`.
 fn select_context(
-    mut kubeconfig: Kubeconfig,
-    sources: &[(&Path, Kubeconfig)],
+    sources: &[Source<'_>],
     context: Option<&str>,
+    server: Option<&http::Uri>,
     environment: &Environment,
-) -> Result<LoadedKubeconfig, FileError> {
-    if let Some(context) = context {
-        kubeconfig.current_context = Some(context.to_owned());
+) -> Result<LoadedKubeconfig, Failure> {
+    let failed = |error: FileError| -> Failure {
+        let names: Vec<_> = sources.iter().map(|source| source.file.to_string_lossy()).collect();
+        (names.join(":").into(), Box::new(error))
+    };
+    let known = || {
+        sources
+            .iter()
+            .flat_map(|source| source.entries("context"))
+            .map(|(_, name, _)| name.to_owned())
+            .collect()
+    };
+    let current = sources.iter().flat_map(|source| &source.documents).map(|one| one.current_context.as_str());
+    let name = context.into_iter().chain(current).find(|name| !name.is_empty());
+    let name = name.ok_or_else(|| failed(FileError::NoCurrentContext(known())))?.to_owned();
+    let Some((context, _)) = find::<Context>(sources, "context", &name)? else {
+        return Err(failed(FileError::UnknownContext { name, known: known() }));
+    };
+    let Some((mut cluster, cluster_file)) = find::<Cluster>(sources, "cluster", &context.cluster)? else {
+        return Err(failed(FileError::UnknownCluster { context: name, cluster: context.cluster }));
+    };
+    cluster.server = server.map(http::Uri::to_string).or(cluster.server);
+    if cluster.server.is_none() {
+        return Err(failed(FileError::NoServer(context.cluster)));
     }
-    kubeconfig.clusters.iter_mut().for_each(|named| normalize(&mut named.cluster));
-    kubeconfig.auth_infos.iter_mut().for_each(|named| normalize(&mut named.auth_info));
-    let (context, cluster) = current_context_and_cluster(&kubeconfig)?;
-    let mut config = cluster_config(cluster, environment)?;
-    if let Some(namespace) = &context.namespace {
-        config.default_namespace.clone_from(namespace);
+    let user = find::<AuthInfo>(sources, "user", &context.user)?;
+    let undefined_user = Some(context.user).filter(|name| user.is_none() && !name.is_empty());
+    let (mut user, user_file) = user.unwrap_or_else(|| (AuthInfo::default(), Path::new("")));
+    resolve_paths(cluster_file, [cluster.certificate_authority.as_mut()]);
+    // A command without a separator is looked up in `PATH` instead.
+    let command = user.exec.as_mut().and_then(|exec| exec.command.as_mut());
+    let command = command.filter(|command| command.contains(std::path::MAIN_SEPARATOR));
+    resolve_paths(
+        user_file,
+        [user.client_certificate.as_mut(), user.client_key.as_mut(), user.token_file.as_mut(), command],
+    );
+    let mut config = cluster_config(&cluster, environment).map_err(failed)?;
+    if let Some(exec) = user.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
+        exec.cluster = Some(ExecAuthCluster::try_from(&cluster).map_err(|error| failed(error.into()))?);
     }
-    let user_name = context.user.as_deref().filter(|name| !name.is_empty());
-    let user = kubeconfig.auth_infos.iter().find(|named| named.name == user_name.unwrap_or_default());
-    let undefined_user = user_name.filter(|_| user.is_none()).map(str::to_owned);
-    config.auth_info = user.and_then(|named| named.auth_info.clone()).unwrap_or_default();
-    if let Some(exec) = config.auth_info.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
-        exec.cluster = Some(ExecAuthCluster::try_from(cluster)?);
-    }
-    let origins = origins(sources, context);
-    Ok(LoadedKubeconfig {
-        config,
-        context: kubeconfig.current_context.unwrap_or_default(),
-        origins,
-        undefined_user,
-    })
+    config.auth_info = user;
+    config.default_namespace = context.namespace.unwrap_or(config.default_namespace);
+    let origins = Origins { cluster: cluster_file.to_owned(), user: user_file.to_owned() };
+    Ok(LoadedKubeconfig { config, context: name, origins, undefined_user })
 }
 
-fn origins(sources: &[(&Path, Kubeconfig)], context: &Context) -> Origins {
-    let first_file = |defines: &dyn Fn(&Kubeconfig) -> bool| {
-        sources.iter().find(|(_, source)| defines(source)).map_or_default(|(file, _)| file.to_path_buf())
-    };
-    let user = context.user.as_deref().unwrap_or_default();
-    Origins {
-        cluster: first_file(&|source| source.clusters.iter().any(|named| named.name == context.cluster)),
-        user: first_file(&|source| source.auth_infos.iter().any(|named| named.name == user)),
+/// Makes paths relative to the directory of their kubeconfig.
+fn resolve_paths<const N: usize>(kubeconfig: &Path, paths: [Option<&mut String>; N]) {
+    for path in paths.into_iter().flatten() {
+        *path = kubeconfig.with_file_name(&*path).to_string_lossy().into_owned();
     }
 }
 
@@ -232,40 +277,22 @@ fn cluster_config(cluster: &Cluster, environment: &Environment) -> Result<Config
     Ok(config)
 }
 
-/// Reads the fields of a cluster or a user as kubectl does: an empty string is unset, and base64 may have line breaks.
-fn normalize<T: Serialize + DeserializeOwned>(section: &mut T) {
-    let Value::Object(mut fields) = json!(section) else { return };
-    fields.retain(|name, value| {
-        let Value::String(text) = value else { return true };
-        if name.ends_with("-data") {
-            text.retain(|character| !matches!(character, '\r' | '\n'));
-        }
-        !text.is_empty()
-    });
-    if let Ok(normalized) = serde_json::from_value(fields.into()) {
-        *section = normalized;
+/// Reads the fields of an entry as kubectl does: an empty string is unset, base64 may have line breaks, and an extension may be incomplete.
+fn normalized(section: &Value) -> Value {
+    let mut section = if section.is_null() { Map::new().into() } else { section.clone() };
+    if let Value::Object(fields) = &mut section {
+        fields.retain(|name, value| {
+            match value {
+                Value::String(text) if name.ends_with("-data") => text.retain(|c| !matches!(c, '\r' | '\n')),
+                Value::Array(extensions) if name == "extensions" => {
+                    extensions.retain(|one| one["name"].is_string() && !one["extension"].is_null());
+                }
+                _ => {}
+            }
+            *value != ""
+        });
     }
-}
-
-/// The current context and its cluster.
-fn current_context_and_cluster(kubeconfig: &Kubeconfig) -> Result<(&Context, &Cluster), FileError> {
-    let context_names = || kubeconfig.contexts.iter().map(|context| context.name.clone()).collect();
-    let name = kubeconfig.current_context.as_deref().filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| FileError::NoCurrentContext(context_names()))?;
-    let context = kubeconfig.contexts.iter().find(|context| context.name == name);
-    let context = context.and_then(|context| context.context.as_ref());
-    let context =
-        context.ok_or_else(|| FileError::UnknownContext { name: name.to_owned(), known: context_names() })?;
-    let cluster = kubeconfig.clusters.iter().find(|cluster| cluster.name == context.cluster);
-    let cluster = cluster.and_then(|cluster| cluster.cluster.as_ref());
-    let cluster = cluster.ok_or_else(|| FileError::UnknownCluster {
-        context: name.to_owned(),
-        cluster: context.cluster.clone(),
-    })?;
-    if cluster.server.as_ref().is_none_or(String::is_empty) {
-        return Err(FileError::NoServer(context.cluster.clone()));
-    }
-    Ok((context, cluster))
+    section
 }
 
 #[cfg(test)]
@@ -281,9 +308,13 @@ mod tests {
         {"name": "real", "cluster": {"server": "https://real:2"}}],
         "users": [{"name": "me", "user": {"token": "t"}}]}"#;
 
+    fn select(text: &str, context: Option<&str>) -> Result<LoadedKubeconfig, FileError> {
+        let sources = [Source::parse(Path::new("kubeconfig"), text.to_owned())?];
+        select_context(&sources, context, None, &Environment::default()).map_err(|(_, error)| *error)
+    }
+
     fn read(text: &str) -> Result<Config, FileError> {
-        let loaded = select_context(serde_json::from_str(text).unwrap(), &[], None, &Environment::default());
-        loaded.map(|loaded| loaded.config)
+        select(text, None).map(|loaded| loaded.config)
     }
 
     #[test]
@@ -295,10 +326,9 @@ mod tests {
 
     #[test]
     fn an_explicit_context_overrides_the_current_one() {
-        let file = || serde_json::from_str(VALID_KUBECONFIG).unwrap();
-        let loaded = select_context(file(), &[], Some("play"), &Environment::default()).unwrap();
+        let loaded = select(VALID_KUBECONFIG, Some("play")).unwrap();
         assert_eq!((loaded.context.as_str(), loaded.config.cluster_url.host()), ("play", Some("toy")));
-        assert!(select_context(file(), &[], Some("gone"), &Environment::default()).is_err());
+        assert!(select(VALID_KUBECONFIG, Some("gone")).is_err());
     }
 
     #[rstest]
@@ -335,6 +365,61 @@ mod tests {
         };
         let config = cluster_config(&cluster, &Environment::default()).unwrap();
         assert_eq!(config.root_cert.unwrap(), [[1, 2, 3]; 2]);
+    }
+
+    const HAND_WRITTEN: &str = "current-context: work
+clusters:
+- name: real
+  cluster:
+    server: https://real:2
+contexts:
+- name: work
+  context: {cluster: real, user: me, namespace: shop}
+users:
+- name: me
+  user:
+    token: hunter2
+";
+
+    /// kubectl 1.34 accepts each of these edits, which put `added` after `anchor`.
+    #[rstest]
+    #[case::comments("clusters:\n", &"# - name: old\n".repeat(100))]
+    #[case::duplicate_field("  user:\n", "    token: old\n")]
+    #[case::duplicate_list("current-context: work\n", "users: []\n")]
+    #[case::context_without_cluster("contexts:\n", "- {name: old, context: {user: me}}\n")]
+    #[case::entry_without_name("clusters:\n", "- cluster: {server: x}\n")]
+    #[case::empty_entry("users:\n", "-\n")]
+    #[case::provider_without_name("users:\n", "- {name: old, user: {auth-provider: {config: null}}}\n")]
+    #[case::unknown_mode("users:\n", "- {name: old, user: {exec: {interactiveMode: never}}}\n")]
+    #[case::empty_fields("  cluster:\n", "    proxy-url:\n    tls-server-name: ''\n")]
+    #[case::incomplete_extensions("  cluster:\n", "    extensions: [{name: a}, {extension: {}}]\n")]
+    #[case::commit_hash("  user:\n", "    extensions: [{name: a, extension: {commit: 41e7093}}]\n")]
+    #[case::empty_preferences("current-context: work\n", "preferences:\nextensions: [{name: a}]\n")]
+    fn a_hand_written_kubeconfig_is_read(#[case] anchor: &str, #[case] added: &str) {
+        use secrecy::ExposeSecret as _;
+
+        let config = read(&HAND_WRITTEN.replacen(anchor, &format!("{anchor}{added}"), 1)).unwrap();
+        assert_eq!((config.cluster_url.host(), &*config.default_namespace), (Some("real"), "shop"));
+        assert_eq!(config.auth_info.token.unwrap().expose_secret(), "hunter2");
+    }
+
+    #[rstest]
+    #[case("token: hunter2", "token: 73519", "line 12: users[0].user.token: expected a string")]
+    #[case("\n    token: hunter2", " hunter2", "line 11: users[0].user: expected a map")]
+    #[case(
+        "token: hunter2",
+        "exec: {args: 'a, expected hunter2'}",
+        "line 12: users[0].user.exec.args: expected a sequence"
+    )]
+    #[case("token: hunter2", "token: *hunter2", "invalid YAML: line 12: reference to unknown value")]
+    #[case("users:\n- name: me\n", "users:\n  name: me\n", "line 9: users: expected a sequence")]
+    #[case(HAND_WRITTEN, "hunter2", "line 1: expected a map")]
+    fn an_error_names_the_line_and_the_field_but_no_value(
+        #[case] from: &str,
+        #[case] to: &str,
+        #[case] expected: &str,
+    ) {
+        assert_eq!(read(&HAND_WRITTEN.replace(from, to)).unwrap_err().to_string(), expected);
     }
 
     #[test]

@@ -66,7 +66,7 @@ fn deserialize_expiry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opti
 
 impl Credentials {
     fn parse(output: &[u8]) -> Option<Self> {
-        let ExecCredential { status } = serde_saphyr::from_slice(output).ok()?;
+        let ExecCredential { status } = crate::settings_file::parse(str::from_utf8(output).ok()?).ok()?;
         (status.authorization().is_some() || status.certificate().is_some()).then_some(status)
     }
 
@@ -156,7 +156,7 @@ mod tests {
     #[case::never(r#""expirationTimestamp": "9999-12-31T23:59:59Z""#, Some(false))]
     #[case::long_fraction(r#""expirationTimestamp": "2099-01-01T00:00:00.1234567891234Z""#, Some(false))]
     #[case::null(r#""expirationTimestamp": null"#, Some(false))]
-    #[case::duplicate_key(r#""token": "u""#, None)]
+    #[case::duplicate_key(r#""token": "u""#, Some(false))]
     #[case::not_a_time(r#""expirationTimestamp": "soon""#, None)]
     fn parse_accepts_the_expiry_times_that_kubectl_accepts(
         #[case] field: &str,

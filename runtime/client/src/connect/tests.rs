@@ -388,11 +388,13 @@ fn a_kubeconfig_beyond_a_limit_gets_a_plain_message() {
 
 #[rstest]
 #[case::syntax("   x: [")]
-#[case::duplicate_key("    token: hunter2")]
 #[case::wrong_type("    exec: 7")]
 fn a_kubeconfig_error_names_the_line_but_no_credentials(#[case] last_line: &str) {
+    let rest = "current-context: c\ncontexts: [{name: c, context: {cluster: c, user: u}}]\n\
+        clusters: [{name: c, cluster: {server: 'https://api.invalid'}}]\n";
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, format!("users:\n- name: u\n  user:\n    token: hunter2\n{last_line}\n")).unwrap();
+    std::fs::write(&file, format!("users:\n- name: u\n  user:\n    token: hunter2\n{last_line}\n{rest}"))
+        .unwrap();
     let mut source = Source { files: vec![file.path().to_owned()], ..Source::default() };
     let error = source.read().unwrap_err().to_string();
     assert!(error.contains("line 5") && !error.contains("hunter2"), "{error}");

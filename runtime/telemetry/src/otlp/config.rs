@@ -3,7 +3,7 @@
 //! This module does no I/O. It turns text into a validated configuration (apiserver.config.k8s.io/v1 `TracingConfiguration`).
 
 use serde::Deserialize;
-use service_client::settings_file::exceeded_yaml_limit;
+use service_client::settings_file;
 
 /// The default endpoint, on OTLP's port for gRPC.
 const DEFAULT_ENDPOINT: &str = "localhost:4317";
@@ -58,11 +58,8 @@ impl TracingConfig {
         text: &str,
         fallback: impl FnOnce() -> Option<String>,
     ) -> Result<Self, TracingConfigError> {
-        let file: File = serde_saphyr::from_str(text).map_err(|error| {
-            TracingConfigError::Yaml(exceeded_yaml_limit(&error).unwrap_or_else(|| {
-                error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").into()
-            }))
-        })?;
+        let file: File =
+            settings_file::parse(text).map_err(|error| TracingConfigError::Yaml(error.to_string()))?;
         let supported = ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1"];
         if !supported.contains(&file.api_version.as_str()) || file.kind != "TracingConfiguration" {
             return Err(TracingConfigError::Kind { api_version: file.api_version, kind: file.kind });

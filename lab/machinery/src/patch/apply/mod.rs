@@ -105,7 +105,7 @@ fn read(body: &[u8]) -> Result<ParsedPatch, Box<Status>> {
         &converted
     };
     let value = decode::value(text).map(|mut value| {
-        decode::whole_floats_to_integers(&mut value);
+        service_yaml::whole_floats_to_integers(&mut value);
         value
     });
     match value {

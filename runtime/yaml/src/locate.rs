@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use serde_saphyr::granit_parser::{Event, Parser};
+use serde_saphyr::granit_parser::Event;
+
+use crate::events;
 
 /// A one-based line number and a zero-based column, counted in characters.
 type Position = (usize, usize);
@@ -24,7 +26,7 @@ fn walk(text: &str, visit: &mut dyn FnMut(&str, Position)) {
 /// Like [`walk`], and also calls `visit_scalar` with the path and the text of every scalar value.
 fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), visit_scalar: &mut dyn FnMut(&str, &str)) {
     let (mut path, mut open) = (String::new(), Vec::<Level>::new());
-    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+    for (event, span) in events(text) {
         let (line, column) = (span.start.line(), span.start.col());
         let key: &str = match &event {
             Event::MappingEnd | Event::SequenceEnd => {
@@ -62,7 +64,7 @@ fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), visit_scalar: 
 }
 
 /// The path of the field at which deserializing `json` failed; empty if it is unknown.
-pub(super) fn field_of(json: &[u8], error: &serde_json::Error) -> String {
+pub fn field_of(json: &[u8], error: &serde_json::Error) -> String {
     let line = json.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
     let column = String::from_utf8_lossy(&line[..error.column().min(line.len())]).chars().count();
     let mut field = String::new();
@@ -75,7 +77,7 @@ pub(super) fn field_of(json: &[u8], error: &serde_json::Error) -> String {
 }
 
 /// The number of lines above a field, or above the field's closest ancestor if the text lacks the field.
-pub(super) fn lines_above(text: &str, field: &str) -> usize {
+pub fn lines_above(text: &str, field: &str) -> usize {
     let (mut longest_match, mut line_offset) = (0, 0);
     walk(text, &mut |path, (line, _)| {
         let is_on_path =
@@ -88,7 +90,7 @@ pub(super) fn lines_above(text: &str, field: &str) -> usize {
 }
 
 /// The scalar at `field`, as it is written.
-pub(super) fn scalar_at(text: &str, field: &str) -> Option<String> {
+pub fn scalar_at(text: &str, field: &str) -> Option<String> {
     let mut found = None;
     walk_values(text, &mut |_, _| {}, &mut |path, scalar| {
         if path == field {
@@ -99,7 +101,7 @@ pub(super) fn scalar_at(text: &str, field: &str) -> Option<String> {
 }
 
 /// The number of lines above each element of the sequence at `field`.
-pub(super) fn lines_above_elements(text: &str, field: &str) -> Vec<usize> {
+pub fn lines_above_elements(text: &str, field: &str) -> Vec<usize> {
     let (mut lines, mut next) = (Vec::new(), format!("{field}[0]"));
     walk(text, &mut |path, (line, _)| {
         if path == next {
@@ -111,13 +113,13 @@ pub(super) fn lines_above_elements(text: &str, field: &str) -> Vec<usize> {
 }
 
 /// Whether YAML text defines an anchor. The text is parsed only if it has an `&` in a position where an anchor could be.
-pub(super) fn has_anchor(text: &[u8]) -> bool {
+pub fn has_anchor(text: &[u8]) -> bool {
     let could_be_anchor = |at: usize| {
         text[..at].trim_ascii_end().last().is_none_or(|byte| b":-[{,".contains(byte))
             && text.get(at + 1).is_some_and(|byte| !b"& \n".contains(byte))
     };
     memchr::memchr_iter(b'&', text).any(could_be_anchor)
-        && Parser::new_from_str(&String::from_utf8_lossy(text)).map_while(Result::ok).any(|(event, _)| {
+        && events(&String::from_utf8_lossy(text)).any(|(event, _)| {
             matches!(
                 event,
                 Event::Scalar(_, _, 1.., _)
