@@ -14,7 +14,7 @@ use crate::registry::LabIndex;
 use crate::registry::ledger_index::Usage;
 use crate::store::Store;
 
-/// Returns all allocator metrics of the lab in the OpenMetrics text format.
+/// Returns all allocator metrics of the lab in Prometheus' text format.
 pub(crate) fn render(store: &Store<LabIndex>) -> Result<String, fmt::Error> {
     let mut metrics = Metrics::default();
     let usage = store.read(|view| {
@@ -23,7 +23,7 @@ pub(crate) fn render(store: &Store<LabIndex>) -> Result<String, fmt::Error> {
     });
     metrics.register_collector(Box::new(Allocations(usage)));
     let mut text = String::new();
-    prometheus_client::encoding::text::encode_registry(&mut text, &metrics)?;
+    prometheus_client::encoding::prometheus_text::encode(&mut text, &metrics)?;
     Ok(text)
 }
 
@@ -119,12 +119,5 @@ mod tests {
         lab.delete(("networking.k8s.io", "servicecidrs", "", "extra"));
         let text = render(&lab.store).unwrap();
         assert!(!text.contains("allocated_ips{cidr=\"10.99.0.0/28\"}"), "{text}");
-    }
-
-    #[test]
-    fn counter_metadata_uses_the_total_suffix() {
-        let open_metrics = "# HELP hits Hits.\n# TYPE hits counter\n# UNIT hits seconds\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n# EOF\n";
-        let expected = "# HELP hits_total Hits.\n# TYPE hits_total counter\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n";
-        assert_eq!(service_api::metrics_text::plain(open_metrics), expected);
     }
 }

@@ -117,8 +117,8 @@ impl RequestMetrics {
     /// Returns all series in Prometheus' text format. The gauges are read from the store during the call.
     pub(crate) fn render(&self, store: &Store) -> Result<String, fmt::Error> {
         let mut text = String::new();
-        prometheus_client::encoding::text::encode_registry(&mut text, &self.registry)?;
+        prometheus_client::encoding::prometheus_text::encode(&mut text, &self.registry)?;
         text.push_str(&crate::metrics::render(store)?);
-        Ok(service_api::metrics_text::plain(&text))
+        Ok(service_api::metrics_text::with_upstream_names(&text))
     }
 }
