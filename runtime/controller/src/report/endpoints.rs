@@ -76,8 +76,6 @@ impl EndpointChanges {
             controller = key.controller.name(),
             namespace = &*key.namespace,
             service = &*key.name,
-            // Earlier releases find an unquoted field that they do not know only if it follows a quoted one.
-            { SLICE_DELETED } = self.is_slice_deleted,
             endpoints = self.readiness.as_deref(),
             joined,
             left,
@@ -92,6 +90,7 @@ impl EndpointChanges {
             was_ms = self.was_for.and_then(milliseconds),
             event = self.event,
             changed = self.changed.as_deref(),
+            { SLICE_DELETED } = self.is_slice_deleted,
             slices = self.edited_slice.as_deref(),
             unconfirmed_ms = self.unconfirmed.and_then(milliseconds),
             id = id.map(tracing::field::display),
