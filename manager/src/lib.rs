@@ -22,6 +22,7 @@ use std::{
 
 #[cfg(target_os = "linux")]
 use service_lab_network::{agnhost, init, nslookup, wget};
+use service_telemetry::stderr;
 
 use args::{Command, LogFormat};
 use plugin::InvokedAs;
@@ -59,7 +60,11 @@ pub fn main(commit: Option<&str>) -> ExitCode {
     }
     let parsed = command.try_get_matches_from_mut(&arguments).and_then(|matches| Command::read(&matches));
     match parsed.map_err(|error| error.format(&mut command)) {
-        Ok(command) => run(command),
+        Ok(command) => {
+            let status = run(command);
+            stderr::flush();
+            status
+        }
         Err(error) if !error.use_stderr() => {
             // This prints the help or the version. A closed pipe is not an error.
             let _ = error.print();
@@ -97,6 +102,12 @@ fn run(command: Command) -> ExitCode {
     let is_check = is_diff || matches!(command, Command::Check(_) | Command::Probe(_) | Command::Verify(_));
     let error_status = if is_check { BAD_USAGE } else { FAILED };
     let logs_errors = logs_errors(&command);
+    // The demo's story must stay in order with its log. `proxy` starts the queue itself, unless it only prints something.
+    if matches!(&command, Command::Run(_) | Command::Webhook(_) | Command::Announce(_))
+        || matches!(&command, Command::Lab(args) if !args.demo)
+    {
+        stderr::start_queue();
+    }
     let runtime = match runtime(&command) {
         Ok(runtime) => runtime,
         Err(error) => return print_error(&format!("cannot start threads: {error}"), error_status),
@@ -107,6 +118,8 @@ fn run(command: Command) -> ExitCode {
         Ok(passed) => return ExitCode::from(u8::from(!passed)),
         Err(error) => error,
     };
+    // A full queue would drop the error.
+    stderr::flush();
     let status = if matches!(error, cmd::CommandError::Differences(_)) { FAILED } else { error_status };
     if logs_errors || (!is_diff && error.stops_a_component()) {
         log_fatal(&error.to_string(), status)
@@ -144,9 +157,8 @@ fn runtime(command: &Command) -> io::Result<tokio::runtime::Runtime> {
 }
 
 /// Prints a fatal error in one line. Some libraries add more lines, such as an excerpt of a file. Those are omitted.
-#[allow(clippy::print_stderr)]
 fn print_error(text: &str, code: u8) -> ExitCode {
-    eprintln!("error: {}", first_line(text));
+    stderr::print(&format!("error: {}\n", first_line(text)));
     ExitCode::from(code)
 }
 

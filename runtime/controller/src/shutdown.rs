@@ -1,9 +1,12 @@
 //! Handles the signals that ask the process to shut down.
 
-use std::{fs, io};
+use std::{fs, io, sync::OnceLock};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+
+/// Called before a second signal exits the process.
+pub static BEFORE_EXIT: OnceLock<fn()> = OnceLock::new();
 
 /// Returns a token that is cancelled by SIGTERM or Ctrl-C. A second signal exits the process immediately, in case the shutdown hangs.
 pub fn on_signal() -> io::Result<CancellationToken> {
@@ -22,6 +25,7 @@ pub fn on_signal() -> io::Result<CancellationToken> {
         task_token.cancel();
         let second = next().await;
         tracing::warn!(signal = second, "exiting immediately");
+        BEFORE_EXIT.get().inspect(|hook| hook());
         std::process::exit(130);
     });
     Ok(token)

@@ -11,4 +11,5 @@ pub mod levels;
 mod logfmt;
 pub mod otlp;
 pub mod process_metrics;
+pub mod stderr;
 pub mod trace;

@@ -101,7 +101,7 @@ pub fn start(
         Err(_) => EnvFilter::try_new(levels.filter(quiet))?,
     };
     let (filter, handle) = reload::Layer::new(filter);
-    let layer = fmt::layer().with_writer(io::stderr);
+    let layer = fmt::layer().with_writer(|| crate::stderr::Stderr);
     let layer = match logging.log_format {
         LogFormat::Text => layer.with_ansi(io::stderr().is_terminal()).with_target(false).boxed(),
         LogFormat::Json => layer.json().boxed(),

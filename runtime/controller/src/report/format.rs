@@ -27,6 +27,8 @@ pub const WATCHING: &str = "started to log the changes of slices";
 pub const WITHOUT_NODES: &str = "without_nodes";
 /// The message for the end of the time that shadow mode's log covers. The field `unconfirmed_ms` says how long ago that was.
 pub const INTERRUPTED: &str = "the watches were interrupted, so the history has a gap";
+/// The message that follows lines which were dropped because nothing read the log. `unconfirmed_ms` says how long ago the first one was.
+pub const LINES_DROPPED: &str = "log lines were dropped, because the log was not read";
 /// The message of shadow mode for upstream's write of a slice.
 pub const SLICES_CHANGED: &str = "the slices changed";
 /// The message for a [`Verdict`] without a write, unless it is `down` or concerns kept endpoints.
