@@ -270,12 +270,13 @@ async fn ensure_duplicate_rejected(run: &Context<'_>, name: &str, value: Value) 
     }
 }
 
-/// Deletes a Service, and checks that each of its former values can be requested again.
+/// Deletes a Service, and checks that each of its former values can be requested by another Service.
 async fn ensure_released(run: &Context<'_>, name: &str, former_values: &[Value]) -> Outcome<()> {
-    for value in former_values {
-        run.services.delete(name).await?;
+    let successor = format!("{name}-successor");
+    for (index, value) in former_values.iter().enumerate() {
+        run.services.delete(if index == 0 { name } else { &successor }).await?;
         let request = async || {
-            let response = run.services.try_create(name, spec_requesting(*value)).await?;
+            let response = run.services.try_create(&successor, spec_requesting(*value)).await?;
             response
                 .map_err(|rejection| Stop::fail(format!("{value} to be free again"), rejection.to_string()))
         };
