@@ -20,3 +20,4 @@ mod simulate;
 mod simulate_on_lab;
 mod start_up;
 mod verify;
+mod yaml;
