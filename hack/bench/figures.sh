@@ -61,6 +61,10 @@ for group; do
         SERVICES=5000 ENDPOINTS=4 PROXIES="upstream kube-proxy shared ipvs-random ipvs-sh" hack/bench/proxy.sh
         printf '\nTen endpoints a Service:\n\n'
         SERVICES=5000 ENDPOINTS=10 PROXIES="upstream shared" hack/bench/proxy.sh
+        for every in 10 1; do
+            printf '\nFour endpoints a Service, and session affinity on %d%% of the Services:\n\n' $((100 / every))
+            SERVICES=5000 ENDPOINTS=4 AFFINITY_EVERY=$every PROXIES="upstream shared" hack/bench/proxy.sh
+        done
         ;;
     load-balancer)
         hack/bench/failover.py

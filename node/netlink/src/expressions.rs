@@ -74,6 +74,8 @@ pub mod meta {
     pub const IIFNAME: u32 = 6;
     /// The name of the output interface.
     pub const OIFNAME: u32 = 7;
+    /// The packet's IP family.
+    pub const NFPROTO: u32 = 15;
     /// The packet's transport protocol.
     pub const L4PROTO: u32 = 16;
 }
@@ -194,8 +196,8 @@ pub enum Expr {
     Reset,
     /// Sends a copy of the packet to the next hop and through the interface that two registers hold.
     Duplicate { address: u32, interface: u32 },
-    /// Adds a value to a set, or refreshes its timeout. With a timeout of zero, the set's default applies.
-    Update { set: Arc<str>, from: u32, timeout_ms: u64 },
+    /// Adds a value to a set, or refreshes its timeout.
+    Update { set: Arc<str>, from: u32 },
     /// Counts the packet in the rule's own counter.
     Count,
     /// Counts the packet in a named counter.
@@ -289,10 +291,7 @@ impl Expr {
             Self::Reject { code } => data.number(1, REJECT_WITH_ICMP).bytes(2, &[code]),
             Self::Reset => data.number(1, REJECT_WITH_RESET),
             Self::Duplicate { address, interface } => data.numbers(1, &[address, interface]),
-            Self::Update { ref set, from, timeout_ms } => {
-                data.text(1, set).numbers(3, &[UPDATE, from]);
-                if timeout_ms == 0 { data } else { data.bytes(6, &timeout_ms.to_be_bytes()) }
-            }
+            Self::Update { ref set, from } => data.text(1, set).numbers(3, &[UPDATE, from]),
             Self::CountIn(counter) => data.number(1, COUNTER_OBJECT).text(2, counter),
             Self::Match { name, revision, ref info } => data.text(1, name).number(2, revision).bytes(3, info),
             Self::Redirect | Self::Count | Self::Unknown(_) => data,

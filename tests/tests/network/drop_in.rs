@@ -228,7 +228,7 @@ async fn rules_that_cannot_be_removed_are_reported() {
     let node = Node::start().await;
     node.start_our_proxy("--backend=iptables").await.terminate().await.unwrap();
     sh("iptables -P FORWARD DROP; iptables-legacy -t nat -N KUBE-SERVICES");
-    // Simulate the container image, which contains no iptables tools.
+    // This proxy has no iptables programs.
     let mut ours = node.spawn("env", &format!("PATH=/nonexistent {BINARY} proxy"));
     until_logged(&mut ours, "the rules are in the kernel").await;
     has(&ours.output(), &["`iptables-legacy-save` shows"]);
@@ -403,11 +403,11 @@ async fn a_health_check_node_port_responds_in_both_families() {
         r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
     node.lab.ok(&format!("patch service web -p {spec}")).await;
     let upstream = node.start_kube_proxy().await;
-    until_status(OVER_IPV6, "200").await;
-    let expected = [OVER_IPV4, OVER_IPV6].map(get);
+    until_status(OVER_IPV4, "200").await;
+    let expected = get(OVER_IPV4);
     upstream.terminate().await.unwrap();
     let _ours = node.start_our_proxy("").await;
-    assert_eq!([OVER_IPV4, OVER_IPV6].map(get), expected);
+    assert_eq!([OVER_IPV4, OVER_IPV6].map(get), [expected.as_str(); 2]);
 
     // The health check of a dual-stack Service reports the endpoints of each IP family separately, and this Service has no IPv6 endpoints.
     node.lab.ok(r#"patch service web -p {"spec":{"ipFamilyPolicy":"RequireDualStack"}}"#).await;

@@ -97,7 +97,7 @@ impl Feature {
         let rule = |statement| Op::rule(CHAIN.into(), Rule::new([statement]), Scheduler::Random);
         match self {
             Self::Tables => {
-                let clients = AffinitySet { name: "clients".into(), timeout: 1 };
+                let clients = AffinitySet { name: "clients".into(), timeout: 1, has_ids: false };
                 let hooks = [Hook::Prerouting, Hook::Input, Hook::Forward, Hook::Output];
                 let mut steps =
                     Vec::from(hooks.map(|hook| base_chain(BaseKind::Filter, hook, PRIORITY_FILTER)));

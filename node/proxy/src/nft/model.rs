@@ -343,13 +343,15 @@ pub struct Element {
     pub(crate) comment: Option<Name>,
 }
 
-/// A set that records the clients of an endpoint for session affinity.
+/// A set that records clients for session affinity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AffinitySet {
     /// The set's name.
     pub(crate) name: Name,
     /// How long a client stays in the set, in seconds.
     pub(crate) timeout: u32,
+    /// Whether the set serves a whole Service port, and records each client with the ID of its endpoint. Otherwise it serves one endpoint.
+    pub(crate) has_ids: bool,
 }
 
 /// A part of a table: either the part for one Service, or the base that all Services share.

@@ -13,7 +13,7 @@ use super::{
         Base, BaseKind, Chain, Container, Element, Hook, Key, KeyShape, PRIORITY_DSTNAT, PRIORITY_SRCNAT,
         Rule, Side, Statement, Verdict, family_word,
     },
-    shared::{AFFINITY_CLIENTS, Entry, Field, SharedSet, Term},
+    shared::{CLIENT_KEY, Entry, Field, MAX_CLIENTS, SharedSet, Term},
 };
 use crate::{
     names::{TABLE, TABLE_COMMENT},
@@ -41,10 +41,15 @@ fn write_table(out: &mut String, table: &Table, family: Family) -> fmt::Result {
     if table.capacity.is_some() {
         write_shared_sets(out, table, family)?;
     }
-    let sets: BTreeMap<_, _> = table.affinity().map(|set| (&set.name, set.timeout)).collect();
-    for (name, timeout) in sets {
-        writeln!(out, "\n\tset {name} {{\n\t\ttype {}\n\t\tsize 65535", address_type(family))?;
-        writeln!(out, "\t\tflags dynamic,timeout\n\t\ttimeout {timeout}s\n\t}}")?;
+    let sets: BTreeMap<_, _> = table.affinity().map(|set| (&set.name, set)).collect();
+    for (name, set) in sets {
+        let (key, size) = if set.has_ids {
+            (format!("typeof {}", fields_text(CLIENT_KEY, family, "1")), MAX_CLIENTS)
+        } else {
+            (format!("type {}", address_type(family)), 65_535)
+        };
+        writeln!(out, "\n\tset {name} {{\n\t\t{key}\n\t\tsize {size}")?;
+        writeln!(out, "\t\tflags dynamic,timeout\n\t\ttimeout {}s\n\t}}", set.timeout)?;
     }
     let chains: BTreeMap<_, _> =
         table.scheduled_chains().map(|(chain, scheduler)| (&chain.name, (chain, scheduler))).collect();
@@ -88,9 +93,6 @@ fn write_shared_sets(out: &mut String, table: &Table, family: Family) -> fmt::Re
             Some(value) => writeln!(out, "\n\tmap {name} {{\n\t\ttypeof {key} : {value}")?,
             None => writeln!(out, "\n\tset {name} {{\n\t\ttypeof {key}")?,
         }
-        if set == SharedSet::Affinity {
-            writeln!(out, "\t\tsize {AFFINITY_CLIENTS}\n\t\tflags dynamic,timeout")?;
-        }
         if let Some(texts) = elements.get(&set) {
             writeln!(out, "\t\telements = {{ {} }}", texts.join(",\n\t\t\t     "))?;
         }
@@ -113,22 +115,19 @@ fn fields_text(fields: &[Field], family: Family, modulus: &str) -> String {
 }
 
 fn term_text(term: &Term, family: Family) -> String {
-    let key = |set: SharedSet, number: u32| fields_text(set.key(), family, &format!("1 offset {number}"));
-    let lookup = |set: SharedSet, number| format!("{} @{}", key(set, number), set.name());
+    let key = |fields, number: u32| fields_text(fields, family, &format!("1 offset {number}"));
+    let lookup = |set: SharedSet, number| format!("{} @{}", key(set.key(), number), set.name());
     match *term {
         Term::Plain(ref statement) => statement_text(statement, family, Scheduler::Random),
         Term::FrontendIn(set) => lookup(set, 0),
         Term::SizeIs(list, slots) => lookup(SharedSet::Sizes(list), slots),
-        Term::IsClient(id) => lookup(SharedSet::Affinity, id),
+        Term::IsClient(ref set, id) => format!("{} @{set}", key(CLIENT_KEY, id)),
         Term::SlotChoice(list, slots) => {
             let map = SharedSet::Endpoints(list);
             let key = fields_text(map.key(), family, &slots.to_string());
             format!("dnat {} addr . port to {key} map @{}", family_word(family), map.name())
         }
-        Term::RecordClient { id, timeout } => {
-            let set = SharedSet::Affinity;
-            format!("update @{} {{ {} timeout {timeout}s }}", set.name(), key(set, id))
-        }
+        Term::RecordClient(ref set, id) => format!("update @{set} {{ {} }}", key(CLIENT_KEY, id)),
         Term::OneIn(count) => format!("numgen random mod {count} 0"),
     }
 }

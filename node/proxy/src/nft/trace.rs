@@ -56,8 +56,8 @@ pub enum TraceResult {
 pub struct Tracer<'a> {
     table: &'a Table,
     shared: HashMap<Name, Vec<Vec<Term>>>,
-    /// The clients that the shared layout has recorded for session affinity, each with the ID of its endpoint.
-    clients: BTreeSet<(IpAddr, u32)>,
+    /// The clients that the shared layout has recorded for session affinity, each with its set and the ID of its endpoint.
+    clients: BTreeSet<(Name, IpAddr, u32)>,
     chains: HashMap<&'a str, &'a Chain>,
     elements: HashMap<Slot, &'a Element>,
     /// The machine's own addresses.
@@ -200,9 +200,11 @@ impl<'a> Tracer<'a> {
                     route.and_then(|route| route.list(list.local).get(state.pick % slots as usize));
                 Flow::Break(endpoint.map(|endpoint| rewrite(state, *endpoint)))
             }
-            Term::IsClient(id) => only_if(self.clients.contains(&(state.packet.source, id))),
-            Term::RecordClient { id, .. } => {
-                self.clients.insert((state.packet.source, id));
+            Term::IsClient(ref set, id) => {
+                only_if(self.clients.contains(&(set.clone(), state.packet.source, id)))
+            }
+            Term::RecordClient(ref set, id) => {
+                self.clients.insert((set.clone(), state.packet.source, id));
                 Flow::Continue(())
             }
             // A traced packet is never ICMP.

@@ -79,6 +79,7 @@ struct PortNames {
     local: Name,
     external: Name,
     firewall: Name,
+    clients: Name,
     comment: Name,
 }
 
@@ -92,6 +93,7 @@ impl PortNames {
             local: format!("local-{base}").into(),
             external: format!("external-{base}").into(),
             firewall: format!("firewall-{base}").into(),
+            clients: format!("affinity-{base}").into(),
             comment: comment.into(),
         }
     }
@@ -115,7 +117,7 @@ struct PortPlan<'a> {
 
 impl PortPlan<'_> {
     fn write(self, fragment: &mut Fragment, shared: &mut SharedPart) {
-        // In the shared layout, a port has its own chains only with session affinity.
+        // In the shared layout, a port has its own chains and set only with session affinity.
         let has_own_chains = self.layout == RuleLayout::KubeProxy || self.service.affinity.is_some();
         if has_own_chains {
             self.add_endpoint_chains(fragment);
@@ -201,7 +203,7 @@ impl PortPlan<'_> {
         if self.choice.any { Verdict::Drop } else { Verdict::Goto(REJECT.into()) }
     }
 
-    /// With session affinity, each endpoint has a set of its clients and a chain that adds the client to that set.
+    /// With session affinity in kube-proxy's layout, each endpoint has a set of its clients and a chain that adds the client to that set.
     fn add_endpoint_chains(&self, fragment: &mut Fragment) {
         let (RuleLayout::KubeProxy, Some(timeout)) = (self.layout, self.service.affinity) else { return };
         let mut endpoint_addresses: Vec<EndpointAddress> =
@@ -222,7 +224,7 @@ impl PortPlan<'_> {
                 Rule::new([Statement::ProtocolIs(self.port.protocol), Statement::SendTo(endpoint)]),
             ]);
             fragment.chains.push(Chain::new(chain, rules.collect::<Vec<_>>()));
-            fragment.affinity.push(AffinitySet { name: set, timeout });
+            fragment.affinity.push(AffinitySet { name: set, timeout, has_ids: false });
         }
     }
 
@@ -242,8 +244,12 @@ impl PortPlan<'_> {
                 fragment.chains.push(Chain::new(name.clone(), []));
                 // The affinity IDs are placeholders. The table assigns the real IDs when it stores the Service's part.
                 let endpoints = endpoint_addresses.iter().map(|endpoint| (*endpoint, 0)).collect();
-                let port = (self.port.protocol, self.port.name.clone());
-                shared.affinity.push(AffinityChain { name: name.clone(), port, timeout, endpoints });
+                let clients = AffinitySet { name: self.names().clients.clone(), timeout, has_ids: true };
+                if fragment.affinity.last() != Some(&clients) {
+                    fragment.affinity.push(clients.clone());
+                }
+                let protocol = self.port.protocol;
+                shared.affinity.push(AffinityChain { name: name.clone(), protocol, clients, endpoints });
             } else {
                 fragment
                     .chains

@@ -313,6 +313,20 @@ fn a_client_stays_with_its_endpoint(#[values(RuleLayout::KubeProxy, RuleLayout::
     assert!(table.affinity().all(|set| set.timeout == 10_800));
 }
 
+#[rstest]
+fn services_share_no_set_of_clients(#[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout) {
+    let service =
+        json!({"type": "NodePort", "sessionAffinity": "ClientIP", "externalTrafficPolicy": "Local"});
+    let mut fixture = fixture(&service, &local_and_remote_endpoints());
+    fixture.add_service(
+        &json!({"clusterIPs": ["10.96.0.2"], "ports": [{"port": 80}], "sessionAffinity": "ClientIP"}),
+    );
+    let table = fixture.table(layout);
+    let sets_of = |service| table.affinity().filter(|set| set.name.contains(service)).count();
+    let web_sets = if layout == RuleLayout::Shared { 1 } else { 2 };
+    assert_eq!([sets_of("demo/web/"), sets_of("demo/a/")], [web_sets, 1]);
+}
+
 #[test]
 fn a_terminating_pod_does_not_hide_a_new_pod_with_the_same_address() {
     let endpoints = json!([{"addresses": ["10.7.0.2"], "nodeName": "one"},

@@ -27,6 +27,8 @@ fn adding_services_creates_no_maps_and_changing_endpoints_writes_only_elements()
     start_syncer(&namespace, Shared, &fixture);
     let declared = (without_elements("sets"), without_elements("maps"));
     fixture = sample_fixture();
+    // Only a Service with affinity has sets of its own.
+    fixture.delete_service("sticky");
     let mut syncer = start_syncer(&namespace, Shared, &fixture);
     assert_eq!((without_elements("sets"), without_elements("maps")), declared);
     let rules = without_elements("ruleset");
@@ -114,7 +116,7 @@ fn affinity_survives_a_change_of_the_port_number(#[values(KubeProxy, Shared)] la
     }
 }
 
-/// When `affinity-clients` is full, no rule of a Service's own chain matches a new client.
+/// When a port's set of clients is full, no rule of a Service's own chain matches a new client.
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn a_client_that_matches_no_affinity_rule_falls_back_to_the_shared_maps() {

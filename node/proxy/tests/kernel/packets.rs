@@ -1,7 +1,11 @@
 //! Sends packets through the rules in a real kernel, and checks which endpoint responds, which source address it sees, and which packets
 //! are rejected or dropped.
 
-use std::{collections::BTreeSet, net::UdpSocket, time::Instant};
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, UdpSocket},
+    time::Instant,
+};
 
 use rstest::rstest;
 use serde_json::json;
@@ -128,8 +132,10 @@ fn every_back_end_routes_packets_like_kube_proxy(#[case] backend: Backend) {
     assert_eq!(responses(client, "10.96.0.6:80").len(), 1);
     assert_eq!(responses(client, "[fd00:96::6]:80").len(), 1);
     assert_responses(outside, "192.168.7.1:30025", &[&request(outside, "10.96.0.25:80")]);
-    // An endpoint without a nodeName reaches itself.
-    assert_responses(client, "10.96.0.21:80", &["client from 192.168.7.1"]);
+    // An endpoint without a nodeName reaches itself, which it does not with kube-proxy since 1.36.
+    if backend != Backend::Upstream {
+        assert_responses(client, "10.96.0.21:80", &["client from 192.168.7.1"]);
+    }
     // UDP.
     for (from, to, desired) in [
         (client, "10.96.0.22:80", "remote from 10.7.0.9"),
@@ -216,6 +222,45 @@ fn an_external_ip_takes_precedence_over_a_node_port(#[case] backend: Backend) {
         request_with_short_timeout(&network.outside, "192.168.7.1:30003"),
     ];
     assert_eq!(responses, ["remote from 192.168.7.1", "nothing", "nothing"]);
+}
+
+/// The flood comes from more addresses than any set of clients holds.
+#[rstest]
+#[case::kube_proxy_layout(Backend::Nftables(RuleLayout::KubeProxy))]
+#[case::shared_layout(Backend::Nftables(RuleLayout::Shared))]
+#[case::upstream(Backend::Upstream)]
+#[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
+fn a_million_clients_of_one_service_do_not_end_the_affinity_of_another(#[case] backend: Backend) {
+    let (network, mut fixture) = (Network::new(), sample_fixture());
+    let spec = json!({"clusterIPs": ["10.96.0.30"], "ports": [{"name": "http", "port": 80, "protocol": "UDP"}],
+        "sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 7200}}});
+    fixture.set_service("crowded", &spec);
+    fixture.set_slice("crowded", "UDP", &json!([ready_endpoint("10.7.1.2", "two")]));
+    backend.program(&network, &fixture);
+    let Network { node, outside, .. } = &network;
+    outside.ip(&["route", "add", "local", "100.64.0.0/10", "dev", "lo"]);
+    // A datagram that is dropped after NAT leaves no conntrack entry.
+    node.load(
+        "table ip flood { chain drops { type filter hook forward priority 0; udp dport 8080 drop; }; }",
+    );
+    outside.enter(|| {
+        for client in 0..1_060_000 {
+            let socket = UdpSocket::bind((Ipv4Addr::from_bits(0x6440_0001 + client), 9)).unwrap();
+            socket.send_to(b"?", "10.96.0.30:80").unwrap();
+        }
+    });
+    node.load("delete table ip flood");
+
+    let keeps_its_pod = |client: &u8| {
+        let source = format!("100.127.0.{client}");
+        outside.ip(&["address", "add", &source, "dev", "up0"]);
+        outside.ip(&["route", "replace", "10.96.0.6", "via", "192.168.7.1", "src", &source]);
+        let responses = responses(outside, "10.96.0.6:80");
+        responses.len() == 1 && responses.iter().all(|response| response.contains(" from "))
+    };
+    assert_eq!((1..=10).filter(keeps_its_pod).count(), 10);
+    let late_client = outside.enter(|| UdpSocket::bind("100.127.0.1:0").unwrap());
+    wait_for_udp_response(&late_client, "10.96.0.30:80", "remote from").unwrap();
 }
 
 #[test]

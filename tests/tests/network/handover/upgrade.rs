@@ -6,11 +6,30 @@ use rstest::rstest;
 
 use super::CLUSTER_CIDR_CONFIG;
 use crate::node::{
-    BINARY, CLUSTER_IP, NODE_PORT, Node, SERVING, connect, from_client, in_namespace, sh, until, until_logged,
+    BINARY, CLUSTER_IP, NODE_PORT, Node, OBJECTS, SERVING, connect, from_client, in_namespace, sh, until,
+    until_logged,
 };
 
 fn has_early_chains() -> bool {
     sh("nft list chains").contains("early/")
+}
+
+/// Adds a Service with affinity at 10.96.0.78, and one with round robin at 10.96.0.79. Each has two endpoints.
+async fn add_services_with_chains_of_their_own(node: &Node) {
+    sh("ip -n pod addr add 10.244.1.3/24 dev eth0
+        ip netns exec pod nft 'add table ip t; add chain ip t c { type nat hook prerouting priority 0; }; add rule ip t c dnat to 10.244.1.2'");
+    let objects = OBJECTS
+        .rsplit_once("---")
+        .unwrap()
+        .0
+        .replace("n1}]", "n1}, {addresses: [10.244.1.3], nodeName: n1}]");
+    let sticky = objects
+        .replace("web", "sticky")
+        .replace("77", "78")
+        .replace("type: Node", "sessionAffinity: ClientIP, type: Node");
+    let in_turn = objects.replace("web", "in-turn").replace("77", "79");
+    node.lab.ok_with("create -f -", &format!("{sticky}---{in_turn}")).await;
+    node.lab.ok("annotate service in-turn service-control-plane.io/scheduler=round-robin").await;
 }
 
 /// The proxy runs twice. The first run uses mode `nftables` to simulate release 0.4.0, which wrote the same rules if it detected no
@@ -49,11 +68,13 @@ async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
 #[rstest]
 #[case::same_layout("shared", "shared")]
 #[case::other_layout("shared", "kube-proxy")]
+#[case::kube_proxy_layout("kube-proxy", "kube-proxy")]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
 async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &str, #[case] new_layout: &str) {
     let node = Node::start().await;
     node.configure(CLUSTER_CIDR_CONFIG, "");
+    add_services_with_chains_of_their_own(&node).await;
     let release = std::env::var("SCM_OLD_BINARY").ok();
     let old = release
         .as_deref()
@@ -78,7 +99,9 @@ async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &st
     let traffic = in_namespace("client", move || {
         let mut sources = Vec::new();
         while stopped.recv_timeout(Duration::from_millis(5)) == Err(mpsc::RecvTimeoutError::Timeout) {
-            sources.extend([CLUSTER_IP, NODE_PORT].map(connect));
+            sources.extend(
+                [CLUSTER_IP, NODE_PORT, "10.96.0.78:80", "192.0.2.1:30078", "10.96.0.79:80"].map(connect),
+            );
         }
         sources
     });

@@ -59,7 +59,7 @@ fn a_set_with_a_new_timeout_is_recreated_after_its_rules_are_flushed() {
     let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
     let with_timeout = |timeout| {
         let mut rules = rules(1, "x", Statement::Remember("affinity-x".into()));
-        rules.fragment.affinity.push(AffinitySet { name: "affinity-x".into(), timeout });
+        rules.fragment.affinity.push(AffinitySet { name: "affinity-x".into(), timeout, has_ids: false });
         Some(rules)
     };
     apply(&mut table, &key, with_timeout(1));

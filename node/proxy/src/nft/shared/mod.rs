@@ -10,9 +10,9 @@ mod sets;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use rules::{Capacity, ENTRY_CHAIN, NODE_IPS_CHAIN, OWN_NODE_PORTS_CHAIN, SharedChain, Term};
-pub(crate) use sets::{AFFINITY_CLIENTS, EndpointList, Field, FrontendKind, Policy, SharedSet};
+pub(crate) use sets::{CLIENT_KEY, EndpointList, Field, FrontendKind, MAX_CLIENTS, Policy, SharedSet};
 
-use super::model::{Key, Statement};
+use super::model::{AffinitySet, Key, Statement};
 use crate::{
     endpoint::{EndpointAddress, Protocol, ServiceKey},
     names::Name,
@@ -100,11 +100,10 @@ impl Route {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AffinityChain {
     pub(crate) name: Name,
-    /// The protocol and name of the Service port. The port's `service-` and `local-` chains share their recorded clients.
-    pub(crate) port: (Protocol, Name),
-    /// In seconds.
-    pub(crate) timeout: u32,
-    /// Each endpoint, with the ID under which [`SharedSet::Affinity`] records its clients.
+    pub(crate) protocol: Protocol,
+    /// The port's set of clients, which its `service-` and `local-` chains share.
+    pub(crate) clients: AffinitySet,
+    /// Each endpoint, with the ID under which the set records its clients.
     pub(crate) endpoints: Vec<(EndpointAddress, u32)>,
 }
 
@@ -112,17 +111,18 @@ impl AffinityChain {
     /// Returns the rules for known clients, followed by the rules that choose an endpoint for a new client with equal probability. If the
     /// affinity set is full, no rule matches a new client, and the shared maps serve that client.
     pub(crate) fn rules(&self) -> Vec<Vec<Term>> {
+        let set = &self.clients.name;
         let rule = |condition, &(endpoint, id): &(EndpointAddress, u32)| {
             vec![
-                Term::Plain(Statement::ProtocolIs(self.port.0)),
+                Term::Plain(Statement::ProtocolIs(self.protocol)),
                 condition,
-                Term::RecordClient { id, timeout: self.timeout },
+                Term::RecordClient(set.clone(), id),
                 Term::Plain(Statement::SendTo(endpoint)),
             ]
         };
         let count = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
         let known_client_rules =
-            self.endpoints.iter().map(|endpoint| rule(Term::IsClient(endpoint.1), endpoint));
+            self.endpoints.iter().map(|endpoint| rule(Term::IsClient(set.clone(), endpoint.1), endpoint));
         let new_client_rules = (1..=count)
             .rev()
             .zip(&self.endpoints)
@@ -162,15 +162,12 @@ impl SharedPart {
         let mut ids = BTreeMap::new();
         for chain in &previous.affinity {
             ids.extend(
-                chain
-                    .endpoints
-                    .iter()
-                    .map(|&(endpoint, id)| ((chain.port.clone(), chain.timeout, endpoint), id)),
+                chain.endpoints.iter().map(|&(endpoint, id)| ((chain.clients.name.clone(), endpoint), id)),
             );
         }
         for chain in &mut self.affinity {
             for (endpoint, id) in &mut chain.endpoints {
-                *id = *ids.entry((chain.port.clone(), chain.timeout, *endpoint)).or_insert_with(|| {
+                *id = *ids.entry((chain.clients.name.clone(), *endpoint)).or_insert_with(|| {
                     *last_affinity_id = last_affinity_id.wrapping_add(1);
                     *last_affinity_id
                 });

@@ -27,13 +27,10 @@ pub enum Term {
     SizeIs(EndpointList, u32),
     /// Chooses a random slot below this number, and rewrites the destination if the slot is filled.
     SlotChoice(EndpointList, u32),
-    /// The source is a client of the endpoint with this ID.
-    IsClient(u32),
-    /// Records the source as a client for `timeout` seconds.
-    RecordClient {
-        id: u32,
-        timeout: u32,
-    },
+    /// This set has the source as a client of the endpoint with this ID.
+    IsClient(Name, u32),
+    /// Records the source in this set as a client of the endpoint with this ID.
+    RecordClient(Name, u32),
     /// Matches at random with a probability of one in this number.
     OneIn(u32),
 }

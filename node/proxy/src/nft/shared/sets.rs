@@ -5,8 +5,10 @@
 
 use crate::{names::Name, nft::model::Key};
 
-/// The maximum number of elements in [`SharedSet::Affinity`]. Each element pairs a client with an endpoint.
-pub(crate) const AFFINITY_CLIENTS: u32 = 1 << 20;
+/// The key of a Service port's set of clients: a client's address and the ID of its endpoint.
+pub(crate) const CLIENT_KEY: &[Field] = &[Field::Source, Field::Number];
+/// The maximum number of elements in such a set. The kernel allocates memory only as clients arrive.
+pub(crate) const MAX_CLIENTS: u32 = 1 << 20;
 
 /// How a frontend is recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,8 +93,6 @@ pub enum SharedSet {
     Sizes(EndpointList),
     /// The map from a frontend and a slot to an endpoint.
     Endpoints(EndpointList),
-    /// The pairs of a client address and an endpoint ID. The rules add the elements as packets arrive.
-    Affinity,
 }
 
 impl SharedSet {
@@ -100,7 +100,6 @@ impl SharedSet {
         (FrontendKind::ALL.into_iter())
             .flat_map(|kind| kind.policies().iter().map(move |policy| Self::Frontends(kind, *policy)))
             .chain(EndpointList::all().flat_map(|list| [Self::Sizes(list), Self::Endpoints(list)]))
-            .chain([Self::Affinity])
     }
 
     pub(crate) fn by_name(name: &str) -> Option<Self> {
@@ -121,7 +120,6 @@ impl SharedSet {
                 ["endpoints", "local-endpoints", "nodeport-endpoints", "nodeport-local-endpoints"]
                     [list.index()]
             }
-            Self::Affinity => "affinity-clients",
         }
     }
 
@@ -131,7 +129,7 @@ impl SharedSet {
     }
 
     pub(crate) const fn key(self) -> &'static [Field] {
-        use Field::{Destination, Number, Port, Protocol, Source};
+        use Field::{Destination, Number, Port, Protocol};
         match self {
             Self::Frontends(FrontendKind::Address, _) => &[Destination, Protocol, Port],
             Self::Frontends(FrontendKind::NodePort, _) => &[Protocol, Port],
@@ -139,7 +137,6 @@ impl SharedSet {
                 FrontendKind::Address => &[Destination, Protocol, Port, Number],
                 FrontendKind::NodePort => &[Protocol, Port, Number],
             },
-            Self::Affinity => &[Source, Number],
         }
     }
 

@@ -163,7 +163,7 @@ impl Snapshot {
     ///
     /// Each endpoint map comes after the sets that hold its frontends and their size classes.
     pub(crate) fn sets_to_read(&self) -> Vec<Name> {
-        let shared = SharedSet::all().filter(|set| *set != SharedSet::Affinity).map(SharedSet::name);
+        let shared = SharedSet::all().map(SharedSet::name);
         let fixed =
             shared.chain(Container::ALL.map(Container::name)).filter(|name| self.sets.contains_key(*name));
         let rules = self.chains.values().flat_map(|chain| &chain.rules).filter(|rule| rule.digest.is_none());
@@ -288,13 +288,10 @@ impl Snapshot {
                 }
                 _ => None,
             },
-            b"dynset" if number(3) == Some(UPDATE) => {
-                let timeout = fixed(attrs, 6);
-                Some(Expr::Update {
-                    set: name(string(1)?),
-                    from: number(4)?,
-                    timeout_ms: timeout.map_or(0, u64::from_be_bytes),
-                })
+            b"dynset"
+                if number(3) == Some(UPDATE) && fixed(attrs, 6).is_none_or(|timeout| timeout == [0; 8]) =>
+            {
+                Some(Expr::Update { set: name(string(1)?), from: number(4)? })
             }
             b"lookup" => Some(Expr::Lookup {
                 from: number(2)?,

@@ -17,7 +17,7 @@ use service_netlink::{
 use super::super::{
     model::{AffinitySet, Base, BaseKind, Chain, Container, KeyShape},
     op::Op,
-    shared::{AFFINITY_CLIENTS, Field, SharedSet},
+    shared::{CLIENT_KEY, Field, MAX_CLIENTS, SharedSet},
 };
 use super::digest::digest;
 use super::elements::{RawElement, raw_element};
@@ -229,9 +229,6 @@ fn add_shared_set(batch: &mut Batch<'_>, set: SharedSet, family: Family) {
             let (kind, length) = fields_type(value, family);
             attrs = attrs.push_flags(set_flag::MAP).push_data_type(kind).push_data_len(length);
             user_data.extend(typeof_user_data(user_data_kind::DATA_TYPEOF, value, family));
-        } else if set == SharedSet::Affinity {
-            attrs = attrs.push_flags(set_flag::TIMEOUT | set_flag::EVAL);
-            attrs = attrs.nested_desc().push_size(AFFINITY_CLIENTS).end_nested();
         }
         attrs.push_userdata(&user_data);
     });
@@ -256,17 +253,25 @@ fn add_container(batch: &mut Batch<'_>, container: Container, family: Family) {
 }
 
 fn add_affinity(batch: &mut Batch<'_>, set: &AffinitySet, family: Family) {
-    let (kind, length) = key_type(KeyShape::Address, family);
+    let (kind, length) = fields_type(if set.has_ids { CLIENT_KEY } else { &[Field::Source] }, family);
     let id = batch.set_id();
     batch.add(Kind::NewSet, CREATE, |buffer| {
-        PushSetAttrs::new(buffer)
+        let attrs = PushSetAttrs::new(buffer)
             .push_name_bytes(set.name.as_bytes())
             .push_flags(set_flag::TIMEOUT | set_flag::EVAL)
             .push_key_type(kind)
             .push_key_len(length)
             .push_id(id.to_be())
-            .push_timeout((u64::from(set.timeout) * 1000).to_be())
-            .push_userdata(&byte_order_user_data(user_data_kind::KEY_BYTE_ORDER, user_data_kind::NETWORK));
+            .push_timeout((u64::from(set.timeout) * 1000).to_be());
+        if set.has_ids {
+            let user_data = typeof_user_data(user_data_kind::KEY_TYPEOF, CLIENT_KEY, family);
+            attrs.nested_desc().push_size(MAX_CLIENTS).end_nested().push_userdata(&user_data);
+        } else {
+            attrs.push_userdata(&byte_order_user_data(
+                user_data_kind::KEY_BYTE_ORDER,
+                user_data_kind::NETWORK,
+            ));
+        }
     });
 }
 

@@ -12,7 +12,7 @@ use service_netlink::{
 use super::super::{
     model::{Rule, Side, Statement},
     op::Op,
-    shared::{Field, SharedSet, Term},
+    shared::{CLIENT_KEY, Field, SharedSet, Term},
 };
 use super::elements::{RawElement, endpoint_bytes, index_key, intervals};
 use crate::{
@@ -125,16 +125,20 @@ impl Lowering {
     fn lower_term(&mut self, term: &Term) {
         match *term {
             Term::Plain(ref statement) => self.lower_statement(statement),
-            Term::FrontendIn(set) => self.in_shared_set(set, 0),
-            Term::SizeIs(list, slots) => self.in_shared_set(SharedSet::Sizes(list), slots),
-            Term::IsClient(id) => self.in_shared_set(SharedSet::Affinity, id),
-            Term::SlotChoice(list, slots) => {
-                let map = self.load_shared_key(SharedSet::Endpoints(list), slots, 0);
-                self.nat_by_map(SetRef::Named(map));
+            Term::FrontendIn(set) => self.in_set(set.name().into(), set.key(), 0),
+            Term::SizeIs(list, slots) => {
+                let set = SharedSet::Sizes(list);
+                self.in_set(set.name().into(), set.key(), slots);
             }
-            Term::RecordClient { id, timeout } => {
-                let set = self.load_shared_key(SharedSet::Affinity, 1, id);
-                self.push(Expr::Update { set, from: REG1, timeout_ms: u64::from(timeout) * 1000 });
+            Term::IsClient(ref set, id) => self.in_set(set.clone(), CLIENT_KEY, id),
+            Term::SlotChoice(list, slots) => {
+                let map = SharedSet::Endpoints(list);
+                self.load_key(map.key(), slots, 0);
+                self.nat_by_map(SetRef::Named(map.name().into()));
+            }
+            Term::RecordClient(ref set, id) => {
+                self.load_key(CLIENT_KEY, 1, id);
+                self.push(Expr::Update { set: set.clone(), from: REG1 });
             }
             Term::OneIn(modulus) => {
                 self.push(Expr::Numgen { modulus, offset: 0, to: REG1 });
@@ -146,15 +150,14 @@ impl Lowering {
     /// Adds a lookup in `set`. If the set's key has a number field, `number` fills that field.
     ///
     /// `nft` has no syntax for a constant in a concatenation, so `number` is written as `numgen random mod 1 offset N`.
-    fn in_shared_set(&mut self, set: SharedSet, number: u32) {
-        let set = self.load_shared_key(set, 1, number);
+    fn in_set(&mut self, set: Name, key: &[Field], number: u32) {
+        self.load_key(key, 1, number);
         self.lookup(SetRef::Named(set), None);
     }
 
-    /// Loads a key of `set`, and returns the set's name.
-    fn load_shared_key(&mut self, set: SharedSet, modulus: u32, offset: u32) -> Name {
+    fn load_key(&mut self, key: &[Field], modulus: u32, offset: u32) {
         let mut word = 0;
-        for field in set.key() {
+        for field in key {
             let to = register(word);
             match field {
                 Field::Source => word += self.load_address(Side::Source, word) - 1,
@@ -165,7 +168,6 @@ impl Lowering {
             }
             word += 1;
         }
-        set.name().into()
     }
 
     fn lower_statement(&mut self, statement: &Statement) {
@@ -217,7 +219,7 @@ impl Lowering {
             Statement::FlipMark(bits) => self.update_mark(u32::MAX, *bits),
             Statement::Remember(set) => {
                 self.load_address(Side::Source, 0);
-                self.push(Expr::Update { set: set.clone(), from: REG1, timeout_ms: 0 });
+                self.push(Expr::Update { set: set.clone(), from: REG1 });
             }
             decision => self.lower_decision(decision),
         }

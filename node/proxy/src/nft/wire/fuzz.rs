@@ -11,9 +11,11 @@ use super::{AnonymousSetNames, Snapshot, encode, is_our_table, lower_step};
 use crate::{
     endpoint::{EndpointAddress, Protocol, ServiceKey},
     nft::{
-        model::{Base, BaseKind, Chain, Container, Element, Hook, Key, Rule, Side, Statement, Verdict},
+        model::{
+            AffinitySet, Base, BaseKind, Chain, Container, Element, Hook, Key, Rule, Side, Statement, Verdict,
+        },
         op::Op,
-        shared::{AffinityChain, Policy, Route, SharedSet},
+        shared::{AffinityChain, Policy, Route},
     },
 };
 
@@ -32,8 +34,8 @@ fn corpus(family: Family) -> Vec<Op> {
     let chain = Chain { base, ..Chain::new("c", rules) };
     let affinity = AffinityChain {
         name: "c".into(),
-        port: (Protocol::Udp, "dns".into()),
-        timeout: 9,
+        protocol: Protocol::Udp,
+        clients: AffinitySet { name: "clients".into(), timeout: 9, has_ids: true },
         endpoints: vec![(endpoint, 7)],
     };
     let service = ServiceKey::new("a", "b");
@@ -47,7 +49,7 @@ fn corpus(family: Family) -> Vec<Op> {
     let verdict = Some(Verdict::Goto("c".into()));
     let element = Element { container: Container::ServiceIps, key, verdict, comment: Some("a/b".into()) };
     let mut steps = vec![Op::AddTable, Op::AddChain(chain.clone()), Op::AddElement(element)];
-    steps.push(Op::AddSharedSet(SharedSet::Affinity));
+    steps.push(Op::AddAffinitySet(affinity.clients.clone()));
     steps.extend(Op::rules(&chain, crate::scheduler::Scheduler::SourceHash));
     steps.extend(Op::shared_rules(&chain.name, affinity.rules()));
     steps.extend(Op::entries(key, &[], &route.entries()));

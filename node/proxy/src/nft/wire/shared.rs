@@ -40,7 +40,6 @@ pub(super) fn entry_of(set: SharedSet, raw: &RawElement, family: Family) -> Opti
             let endpoint = endpoint_of(raw.data.as_ref()?)?;
             numbered().map(|(key, slot)| (key, Entry::Slot { local: list.local, slot, endpoint }))?
         }
-        SharedSet::Affinity => return None,
     };
     let keyed_like = if set.key().contains(&Field::Destination) {
         Container::ServiceIps

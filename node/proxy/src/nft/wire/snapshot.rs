@@ -83,14 +83,10 @@ impl KernelRule {
         })
     }
 
-    /// Returns the rule's endpoint and its session affinity ID, if this rule records clients for `timeout` seconds.
-    fn affinity_id(&self, timeout: u32) -> Option<(EndpointAddress, u32)> {
+    /// Returns the rule's endpoint and its session affinity ID, if this rule records clients.
+    fn affinity_id(&self) -> Option<(EndpointAddress, u32)> {
         self.endpoint().zip(self.rule.exprs.windows(2).find_map(|pair| match pair {
-            [Expr::Numgen { offset, .. }, Expr::Update { timeout_ms, .. }]
-                if *timeout_ms == u64::from(timeout) * 1000 =>
-            {
-                Some(*offset)
-            }
+            [Expr::Numgen { offset, .. }, Expr::Update { .. }] => Some(*offset),
             _ => None,
         }))
     }
@@ -185,8 +181,8 @@ impl Snapshot {
             .filter_map(|route| Route::from_entries(route.frontend, self.entries_of(route.frontend)));
         let affinity = planned.affinity.iter().filter_map(|chain| {
             let rules = &self.chains.get(&chain.name)?.rules;
-            let endpoints = rules.iter().filter_map(|rule| rule.affinity_id(chain.timeout)).collect();
-            Some(AffinityChain { name: chain.name.clone(), port: chain.port.clone(), endpoints, ..*chain })
+            let endpoints = rules.iter().filter_map(KernelRule::affinity_id).collect();
+            Some(AffinityChain { endpoints, ..chain.clone() })
         });
         SharedPart { routes: routes.collect(), affinity: affinity.collect() }
     }
