@@ -210,3 +210,58 @@ pub(crate) struct CidrSpecWire {
     #[prost(string, repeated, tag = 1)]
     pub(crate) cidrs: Vec<String>,
 }
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::ServiceSpec;
+    use serde_json::json;
+
+    use super::*;
+
+    /// This test stops compiling when Kubernetes adds a field to Services. Then either read the field, or list it as ignored.
+    #[test]
+    fn each_field_of_a_service_is_read_or_ignored_on_purpose() {
+        let json = json!({"type": "LoadBalancer", "clusterIP": "10.96.0.1", "clusterIPs": ["10.96.0.1"], "externalIPs": ["192.0.2.1"],
+            "loadBalancerSourceRanges": ["192.0.2.0/24"], "ports": [{"port": 80}], "sessionAffinity": "ClientIP",
+            "sessionAffinityConfig": {}, "externalTrafficPolicy": "Local", "internalTrafficPolicy": "Cluster",
+            "healthCheckNodePort": 30000});
+        let read: ServiceSpecWire = serde_json::from_value(json.clone()).unwrap();
+        let ServiceSpec {
+            type_,
+            cluster_ip,
+            cluster_ips,
+            external_ips,
+            load_balancer_source_ranges,
+            ports,
+            session_affinity,
+            session_affinity_config,
+            external_traffic_policy,
+            internal_traffic_policy,
+            health_check_node_port,
+            // These take effect through the slices.
+            selector: _,
+            publish_not_ready_addresses: _,
+            traffic_distribution: _,
+            // These take effect through the cluster IPs, the node ports and the status.
+            ip_families: _,
+            ip_family_policy: _,
+            allocate_load_balancer_node_ports: _,
+            load_balancer_class: _,
+            load_balancer_ip: _,
+            // Only DNS uses this.
+            external_name: _,
+        } = serde_json::from_value(json).unwrap();
+        assert_eq!(
+            (read.kind, Some(read.cluster_ip), Some(read.cluster_ips)),
+            (type_, cluster_ip, cluster_ips)
+        );
+        assert_eq!(Some(read.external_ips), external_ips);
+        assert_eq!(Some(read.load_balancer_source_ranges), load_balancer_source_ranges);
+        assert_eq!(read.ports[0].port, ports.unwrap()[0].port);
+        assert_eq!(read.session_affinity, session_affinity);
+        assert_eq!(read.session_affinity_config.is_some(), session_affinity_config.is_some());
+        assert_eq!(Some(read.external_traffic_policy), external_traffic_policy);
+        assert_eq!(read.internal_traffic_policy, internal_traffic_policy);
+        assert_eq!(Some(read.health_check_node_port), health_check_node_port);
+    }
+}

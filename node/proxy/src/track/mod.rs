@@ -383,8 +383,7 @@ impl Cluster {
         if slices.get(&slice_key) != Some(&info) {
             slices.insert(Arc::clone(&slice_key), info);
             let mut version = DefaultHasher::new();
-            // Hashing an `Option` gives the same numbers as earlier releases, so an upgrade changes no rules.
-            Some(&wire.metadata.resource_version).filter(|text| !text.is_empty()).hash(&mut version);
+            wire.metadata.resource_version.hash(&mut version);
             self.versions.insert(Arc::clone(&slice_key), version.finish());
             touched.services.insert(owner.clone());
         }
