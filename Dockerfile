@@ -6,6 +6,7 @@ ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
 ARG FINAL_IMAGE=scratch
 
 FROM ${BUILD_IMAGE} AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends iptables
 WORKDIR /src
 # rust-toolchain.toml is left out, so that the image's toolchain is used.
 COPY Cargo.toml Cargo.lock ./
@@ -29,13 +30,13 @@ RUN --mount=type=cache,id=service-controller-manager-registry,target=/usr/local/
     cargo build --profile "$PROFILE" --locked --target-dir /target -p service-controller-manager --bin service-controller-manager && \
     cp "/target/$PROFILE/service-controller-manager" /
 COPY hack/image image
-# The lab writes its kubeconfig to /tmp.
-RUN image/rootfs.sh /rootfs /service-controller-manager /service-controller-manager && install -d -m 1777 /rootfs/tmp
+RUN image/assemble.sh /rootfs /service-controller-manager
 
 FROM ${FINAL_IMAGE}
 COPY --from=build /rootfs /
 # A number, so that runAsNonRoot can be checked without a passwd file.
 USER 65532:65532
+ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 EXPOSE 10257
 ENTRYPOINT ["/service-controller-manager"]
 CMD ["run"]

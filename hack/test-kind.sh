@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Runs the command of docs/kind.md on real kind and Podman, checks the report of `verify`, and removes the cluster.
+# Runs the command of docs/kind.md on real kind and Podman, checks the report of `verify`, and removes the cluster. The image
+# that the Dockerfile has built then takes the test of the proxy that CI runs with the image of hack/image/build.sh.
 #
 # Usage: hack/test-kind.sh [COMMAND...]
 #   COMMAND     runs before the clean-up, also after a failed test, with kubectl, kind and podman set up for the cluster
 #   SCM_BINARY  a prebuilt binary (default: a build with the profile quick, as in hack/kind-up.sh)
 #
 # The images are assembled from local binaries, and everything runs in private namespaces without a route to the host's network.
-# This does not test Docker, the compilation inside the image, the official images, cluster DNS or NetworkPolicies.
+# This does not test Docker, the compilation and apt-get inside the image, the official images, cluster DNS or NetworkPolicies.
 # Needs root and cgroup v1, and takes about five CPU-minutes after the build.
 # shellcheck source-path=SCRIPTDIR disable=SC1091,SC2154 # The variables come from common.sh.
 set -euo pipefail
@@ -47,3 +48,4 @@ trap clean_up EXIT
         unshare --net --mount --ipc --cgroup --pid --fork --kill-child --mount-proc hack/cluster/podman/host.sh "$binary" "$@"
 ) <&0 &
 wait $!
+SCM_TEST_IMAGE=$state/image.tar cargo test --workspace --locked --test network -- --ignored image::the_image

@@ -42,6 +42,9 @@ extended=(
     controllers_survive_faults_without_excessive_requests
     a_pool_can_be_filled_completely_after_rolling_restarts_under_load
     idle_announcers_with_a_thousand_services_write_nothing
+    # These wait for two minutes, or send a million datagrams. Smaller tests cover the delay and the sets of clients.
+    after_two_minutes_without_kube_proxy_only_a_missing_mode_prevents_the_takeover
+    a_million_clients_of_one_service_do_not_end_the_affinity_of_another
     # This waits for upstream's delayed syncs after each step. A unit test covers the same rule.
     differential::zones::
     # This also runs without the idle time.

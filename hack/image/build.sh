@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the same image as the Dockerfile without a container engine. Needs Linux and jq.
+# Builds the same image as the Dockerfile without a container engine. Needs Linux, jq, and iptables in the variants nft and legacy.
 #
 #   hack/image/build.sh OUTPUT.tar [NAME:TAG]    (default: service-controller-manager:VERSION)
 #
@@ -23,8 +23,7 @@ fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-"$here/rootfs.sh" "$work/root" "$SCM_BINARY" "/$program"
-install -d -m 1777 "$work/root/tmp"
+"$here/assemble.sh" "$work/root" "$SCM_BINARY"
 if command -v strip >/dev/null; then strip "$work/root/$program"; fi
 "$here/pack.sh" "$work/root" "$name" "$(<"$here/config.json")" >"$work/image.tar"
 mv -T "$work/image.tar" "$1"

@@ -80,7 +80,8 @@ say "the images are assembled"
 
 status=0
 (hack/kind-up.sh endpoints ledger webhook load-balancer -- -o json >"$state/report.json" &&
-    check_report "$state/report.json" && check_demo) || status=$?
+    check_report "$state/report.json" && check_demo &&
+    podman save --quiet --output "$state/image.tar" "$(podman images --quiet service-controller-manager)") || status=$?
 say "the test ended with status $status"
 "$@"
 exit "$status"

@@ -17,18 +17,20 @@ import_directory() {
     rm -rf "$1" "$state/root.tar"
 }
 
-# import_build_image BINARY: the image's `cargo` copies BINARY instead of compiling.
+# import_build_image BINARY: the image's `cargo` copies BINARY instead of compiling. It already has iptables, so its `apt-get` does nothing.
 import_build_image() {
     local root=$state/build
     add_shell "$root"
     add_programs "$root" find grep install
-    "$here/../image/rootfs.sh" "$root" "$1" /prebuilt
+    "$here/../image/assemble.sh" "$root" "$1"
+    mv "$root"/{service-controller-manager,prebuilt}
+    echo '#!/bin/sh' >"$root/usr/local/bin/apt-get"
     sed '1c#!/usr/local/bin/bash' "$(command -v ldd)" >"$root/usr/local/bin/ldd"
     cat >"$root/usr/local/bin/cargo" <<'END'
 #!/bin/sh
 exec install -D /prebuilt "/target/$PROFILE/service-controller-manager"
 END
-    chmod +x "$root"/usr/local/bin/{ldd,cargo}
+    chmod +x "$root"/usr/local/bin/{ldd,cargo,apt-get}
     import_directory "$root" "$(sed -n 's/^ARG BUILD_IMAGE=//p' Dockerfile)"
 }
 

@@ -13,3 +13,14 @@ pub enum Mode {
     /// but if the Service has no endpoint on this node, its traffic goes to the endpoints of other nodes.
     Ipvs,
 }
+
+impl Mode {
+    /// The mode's name in `--proxy-mode`, which is also the name of its section in the configuration file.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Nftables => "nftables",
+            Self::Iptables => "iptables",
+            Self::Ipvs => "ipvs",
+        }
+    }
+}

@@ -30,9 +30,10 @@ fn traffic_survives_the_migration_upgrades_a_reboot_and_the_rollback() {
     verify::passes_without_flags(&cluster, || serves_web_with_kube_proxy(&cluster));
     let traffic = cluster.start_traffic();
     migrates(&cluster);
+    // The image has the programs of the iptables back end, but this pod cannot find them.
     upgrade::assert_rejected(
         &cluster,
-        "--set proxy.extraArgs={--backend=iptables}",
+        "--set proxy.extraArgs={--backend=iptables},proxy.extraEnv[0].name=PATH,proxy.extraEnv[0].value=/absent",
         "cannot run iptables-save",
     );
     upgrade::changes_a_flag(&cluster);

@@ -50,6 +50,7 @@ fn the_dockerfile_and_the_test_image_have_the_same_configuration() {
     let list = |keyword| serde_json::from_str::<Value>(&argument_of(keyword)).unwrap();
     let dockerfile = serde_json::json!({
         "User": argument_of("USER"),
+        "Env": instructions("ENV "),
         "ExposedPorts": {format!("{}/tcp", argument_of("EXPOSE")): {}},
         "Entrypoint": list("ENTRYPOINT"),
         "Cmd": list("CMD"),

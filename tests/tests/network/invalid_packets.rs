@@ -12,10 +12,10 @@ use crate::node::{
     until_logged,
 };
 
-const RULE: &str = "--ctstate INVALID -j DROP";
+pub(super) const RULE: &str = "--ctstate INVALID -j DROP";
 
 /// Connects to the Service, and returns whether the connection survives a segment of the pod that lies beyond the TCP window.
-async fn survives_a_stray_segment(pod: &TcpListener) -> bool {
+pub(super) async fn survives_a_stray_segment(pod: &TcpListener) -> bool {
     // The first two data segments get sequence numbers that are 2^31 apart, so one of them is ahead. A retransmission delivers the data.
     sh("ip netns exec pod nft 'flush ruleset; add table ip t; add chain ip t c { type filter hook output priority 0; }
         add rule ip t c tcp flags psh numgen inc mod 99 0 tcp sequence set 1 accept

@@ -12,6 +12,7 @@ mod api_faults;
 mod drop_in;
 mod guest;
 mod handover;
+mod image;
 mod invalid_packets;
 mod missing_features;
 mod neighbours;

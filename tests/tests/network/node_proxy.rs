@@ -132,6 +132,7 @@ fn start_proxy(
         &namespace.0,
         BINARY,
         "proxy",
+        "--proxy-mode=nftables",
         "--hostname-override",
         node,
         "--kubeconfig",

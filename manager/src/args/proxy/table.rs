@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[Row]); 6] = [
     ("Rules", &[
         ("backend", "NAME", "", "How to program the kernel: nftables, or iptables (needs iptables-save and iptables-restore) [default: nftables]"),
         ("rule-layout", "NAME", "", "Layout of the nftables rules: kube-proxy, or shared (faster in large clusters) [default: kube-proxy]"),
-        ("proxy-mode", "MODE", "mode", "The kube-proxy mode whose settings and defaults apply: iptables, nftables or ipvs; does not select --backend"),
+        ("proxy-mode", "MODE", "mode", "The kube-proxy mode whose settings and defaults apply: iptables, nftables or ipvs; does not select --backend [default: iptables]"),
         ("bind-address", "IP", "bindAddress", "Override the node's primary IP address"),
         ("iptables-localhost-nodeports", "BOOL", "iptables.localhostNodePorts", "Serve node ports on 127.0.0.1 in mode iptables [default: true]"),
         ("iptables-masquerade-bit", "BIT", "iptables.masqueradeBit", "Same as --masquerade-bit, in modes iptables and ipvs"),

@@ -106,7 +106,7 @@ pub(crate) enum ProxyError {
 
 /// Runs the command. The configuration file is loaded before logging starts, because the file can contain logging settings.
 pub(super) async fn run(args: ProxyArgs) -> Result<(), CommandError> {
-    let loaded = load(&args);
+    let loaded = load(&args).await;
     trace::start(loaded.as_ref().map_or(&args.logging, |(resolved, _)| &resolved.logging), false, None)?;
     let (resolved, text) = loaded?;
     if !resolved.unknown.is_empty() {
@@ -135,21 +135,26 @@ pub(super) async fn run(args: ProxyArgs) -> Result<(), CommandError> {
             let settings = &resolved.settings;
             migrate::keep_loopback_guard(settings.proxy_name.as_deref()).map_err(ProxyError::from)?;
             match &settings.proxy_name {
-                Some(name) => migrate::remove_named_rules(&settings.families, name, None).await,
-                None => migrate::remove_rules(&settings.families, None, false)
+                Some(name) => {
+                    migrate::remove_named_rules(&settings.families, settings.iptables, name, None).await
+                }
+                None => migrate::remove_rules(&settings.families, settings.iptables, None, false)
                     .await
                     .and(migrate::remove_ipvs(&resolved.settings.ipvs)),
             }
             .map_err(ProxyError::Cleanup)?;
         }
         Action::Preflight => print(&Box::pin(preflight(resolved)).await?)?,
-        Action::InitOnly => resolved.settings.sysctls.apply().map_err(ProxyError::from)?,
+        Action::InitOnly => {
+            agent::check_mode(&resolved.settings).map_err(ProxyError::from)?;
+            resolved.settings.sysctls.apply().map_err(ProxyError::from)?;
+        }
     }
     Ok(())
 }
 
 /// The settings, and the text of the configuration file.
-fn load(args: &ProxyArgs) -> Result<(Resolved, String), ProxyError> {
+async fn load(args: &ProxyArgs) -> Result<(Resolved, String), ProxyError> {
     let (mut text, mut document) = (String::new(), None);
     if let Some(file) = &args.config {
         text = read_config(file).map_err(|source| ProxyError::File { file: file.clone(), source })?;
@@ -169,6 +174,9 @@ fn load(args: &ProxyArgs) -> Result<(Resolved, String), ProxyError> {
     {
         let name = fs::read_to_string("/proc/sys/kernel/hostname").map_err(ProxyError::Hostname)?;
         resolved.settings.node_name = name.trim().to_lowercase();
+    }
+    if matches!(resolved.action, Action::Run | Action::Preflight | Action::Cleanup) {
+        resolved.settings.iptables = migrate::choose_iptables(&resolved.settings.families).await;
     }
     Ok((resolved, text))
 }
@@ -216,7 +224,7 @@ async fn wait_for_valid_config_change(args: &ProxyArgs, in_use: &str) -> PathBuf
 
 /// Checks the configuration file as it is now, and returns the text that passed.
 async fn check_restart(args: &ProxyArgs) -> Result<String, CommandError> {
-    let (resolved, text) = load(args)?;
+    let (resolved, text) = load(args).await?;
     // A failed takeover check does not count, because a restart does not cause a takeover.
     check_settings(&resolved).await?;
     Ok(text)
@@ -225,7 +233,7 @@ async fn check_restart(args: &ProxyArgs) -> Result<String, CommandError> {
 /// Checks that the back end (nftables or iptables) is usable. This does not contact the API server.
 async fn check_backend(resolved: &Resolved) -> Result<(), ProxyError> {
     if resolved.settings.backend == Backend::Iptables {
-        IptablesSyncer::open(&[Family::V4]).await?;
+        IptablesSyncer::open(&[Family::V4], resolved.settings.iptables).await?;
         return Ok(());
     }
     Ok(agent::check()?)
@@ -233,7 +241,7 @@ async fn check_backend(resolved: &Resolved) -> Result<(), ProxyError> {
 
 async fn serve(resolved: Resolved) -> Result<(), CommandError> {
     check_backend(&resolved).await?;
-    let Resolved { settings, place, content_type, mode, oom_score_adj, .. } = resolved;
+    let Resolved { settings, place, content_type, oom_score_adj, .. } = resolved;
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
@@ -250,7 +258,7 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
     tracing::info!(
         node = settings.node_name,
         backend = settings.backend.as_str(),
-        mode,
+        mode = settings.mode.as_str(),
         "starting the proxy"
     );
     if let Err(error) = fs::write("/proc/self/oom_score_adj", oom_score_adj.to_string()) {

@@ -51,7 +51,6 @@ pub(super) struct Resolved {
     pub(super) place: ClusterLocation,
     pub(super) content_type: ContentType,
     pub(super) logging: LoggingArgs,
-    pub(super) mode: &'static str,
     pub(super) oom_score_adj: i32,
     /// The flags and fields that were given but have no effect.
     pub(super) ignored: Vec<String>,
@@ -81,19 +80,15 @@ pub(super) fn resolve(
         settings.layout =
             fields.read("--rule-layout", "kube-proxy", "kube-proxy or shared", |text| text.parse().ok())?;
     }
-    // kube-proxy's default mode applies if the file or the flags were written for kube-proxy.
-    let is_from_kube_proxy =
-        file.is_some() || flags.iter().any(|flag| flag.name == "master" || flag.name.starts_with(IPTABLES));
-    let default = if is_from_kube_proxy { IPTABLES } else { settings.backend.as_str() };
-    settings.defaults_to_nftables = default == NFTABLES && !fields.has("mode");
     settings.ignored_checks = ignored_checks(&mut fields)?;
-    let expected = "iptables, nftables or ipvs; to replace another mode, add --proxy-mode=nftables";
-    let mode = fields.read("mode", default, expected, |text| match text {
-        "" | IPTABLES => Some(IPTABLES),
-        NFTABLES => Some(NFTABLES),
-        IPVS => Some(IPVS),
-        _ => None,
+    let has_mode = flags.iter().any(|flag| flag.field == "mode" && !flag.value.trim().is_empty());
+    settings.is_mode_unset = file.is_none() && !has_mode;
+    let expected = "iptables, nftables or ipvs; --proxy-mode=iptables is kube-proxy's default";
+    settings.mode = fields.read("mode", IPTABLES, expected, |text| {
+        let name = if text.is_empty() { IPTABLES } else { text };
+        [Mode::Iptables, Mode::Nftables, Mode::Ipvs].into_iter().find(|mode| mode.as_str() == name)
     })?;
+    let mode = settings.mode.as_str();
     // If the file has only an `nftables` section, it was written for this proxy. That section is then used, whichever mode is set.
     let only_nftables = file.is_some_and(|file| {
         file.get(IPTABLES).is_none()
@@ -115,12 +110,6 @@ pub(super) fn resolve(
     if mode == IPVS {
         warnings.extend(ipvs_settings(&mut fields, &mut settings)?);
     }
-    settings.mode = match mode {
-        IPTABLES => Mode::Iptables,
-        IPVS => Mode::Ipvs,
-        _ => Mode::Nftables,
-    };
-    settings.forward_chain = mode != NFTABLES;
     settings.ipvs.timeout = fields.duration("--ipvs-drain-timeout", "1h")?;
     // The previous proxy may have used IPVS, regardless of this proxy's mode.
     if fields.has(EXCLUDE_CIDRS) {
@@ -165,18 +154,7 @@ pub(super) fn resolve(
     settings.configuration = Some(fields.effective.clone());
     let action = action(args, &mut fields)?;
     let (ignored, unknown) = fields.unread()?;
-    Ok(Resolved {
-        action,
-        settings,
-        place,
-        content_type,
-        logging,
-        mode,
-        oom_score_adj,
-        ignored,
-        unknown,
-        warnings,
-    })
+    Ok(Resolved { action, settings, place, content_type, logging, oom_score_adj, ignored, unknown, warnings })
 }
 
 /// Reads `--ignore-takeover-checks`. As in kubeadm's `--ignore-preflight-errors`, case does not matter, and `all` stands for every check.

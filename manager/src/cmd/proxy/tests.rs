@@ -1,7 +1,7 @@
 use clap::{CommandFactory as _, FromArgMatches as _};
 use rstest::rstest;
 use service_proxy::{
-    config::{LocalTraffic, NodePortAddresses},
+    config::{LocalTraffic, Mode, NodePortAddresses},
     scheduler::Scheduler,
 };
 
@@ -66,6 +66,7 @@ fn the_proxy_mode_selects_which_configuration_section_is_read(
     0,
     0
 )]
+#[case::no_flags("", "", 32_768, 86_400)]
 #[case::kops(
     "--conntrack-max-per-core=131072 --master=https://127.0.0.1 --oom-score-adj -998 --v=2",
     "",
@@ -109,7 +110,7 @@ fn configurations_of_common_installers_get_the_defaults_of_mode_iptables(
 }
 
 #[rstest]
-#[case("")]
+#[case("--proxy-mode=nftables")]
 #[case("--iptables-localhost-nodeports=false")]
 #[case("--proxy-mode=iptables --nodeport-addresses=10.0.0.0/8")]
 #[case("--proxy-mode=nftables --nodeport-addresses=0.0.0.0/0")]
@@ -120,14 +121,18 @@ fn route_localnet_stays_off_unless_node_ports_need_it(#[case] flags: &str) {
 #[rstest]
 #[case("--proxy-mode=iptables --nodeport-addresses=primary,localhost", true, false)]
 #[case("--proxy-mode=iptables --nodeport-addresses=primary,fd00::/8", false, false)]
-#[case("--nodeport-addresses=primary,localhost", false, true)]
-#[case("--nodeport-addresses=127.0.0.0/8", false, true)]
+#[case("--proxy-mode=nftables --nodeport-addresses=primary,localhost", false, true)]
+#[case("--proxy-mode=nftables --nodeport-addresses=127.0.0.0/8", false, true)]
 #[case(
-    "--nodeport-addresses=all,localhost --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true",
+    "--proxy-mode=nftables --nodeport-addresses=all,localhost --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true",
     true,
     true
 )]
-#[case("--nodeport-addresses=all --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true", false, false)]
+#[case(
+    "--proxy-mode=nftables --nodeport-addresses=all --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true",
+    false,
+    false
+)]
 fn node_ports_on_loopback_are_served_or_cause_a_warning(
     #[case] flags: &str,
     #[case] served: bool,
@@ -223,7 +228,8 @@ fn ignored_and_unknown_settings_are_reported() {
 }
 
 #[rstest]
-#[case("", "mode: kernelspace", "--proxy-mode=nftables")]
+#[case("", "mode: kernelspace", "--proxy-mode=iptables")]
+#[case("--proxy-mode=REPLACE-WITH-MODE", "", "iptables, nftables or ipvs")]
 #[case("", "clusterCIDR: 10.0.0.0", "clusterCIDR")]
 #[case("", "conntrack: 5", "a mapping")]
 #[case("", "iptables: {masqueradeBit: 32}", "iptables.masqueradeBit")]
@@ -254,14 +260,13 @@ fn a_configuration_in_utf16_is_read() {
 
 #[rstest]
 #[case("", "", true)]
-#[case("--proxy-mode=nftables", "", false)]
-#[case("--proxy-mode=", "", false)]
-#[case("--backend=iptables", "", false)]
-#[case("--master=https://api", "", false)]
+#[case("--proxy-mode=", "", true)]
+#[case("--backend=iptables --master=https://api --iptables-sync-period=1s", "", true)]
+#[case("--proxy-mode=iptables", "", false)]
 #[case("", "mode: ''", false)]
-#[case("", "mode: nftables", false)]
-fn only_an_unset_mode_defaults_to_nftables(#[case] flags: &str, #[case] file: &str, #[case] defaults: bool) {
-    assert_eq!(resolve_settings(flags, file).unwrap().settings.defaults_to_nftables, defaults);
+fn only_a_flag_or_a_file_sets_the_mode(#[case] flags: &str, #[case] file: &str, #[case] is_unset: bool) {
+    let settings = resolve_settings(flags, file).unwrap().settings;
+    assert_eq!((settings.mode, settings.is_mode_unset), (Mode::Iptables, is_unset));
 }
 
 #[test]

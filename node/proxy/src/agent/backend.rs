@@ -42,7 +42,7 @@ impl Dataplane {
                 }
             }
             Backend::Iptables => Self::Iptables(
-                IptablesSyncer::open(families)
+                IptablesSyncer::open(families, settings.iptables)
                     .await?
                     .with_sysctls(localhost, settings.sysctls.tcp_be_liberal),
             ),
@@ -60,7 +60,7 @@ impl Dataplane {
                 syncer.step(inputs, Instant::now()).stopped.map_or(Ok(()), Err)
             }
             Backend::Iptables => {
-                IptablesSyncer::open(&settings.families).await?.rehearse(inputs).await;
+                IptablesSyncer::open(&settings.families, settings.iptables).await?.rehearse(inputs).await;
                 Ok(())
             }
         }

@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     config::{Backend, Mode, NodePortAddresses, RuleSettings},
     health::{BindError, Health, HealthThread, Routes},
+    iptables::IptablesVariant,
     metrics::Metrics,
     migrate::{DrainSettings, TakeoverCheck},
     nft::{
@@ -46,7 +47,7 @@ use crate::{
 use event_loop::Agent;
 use listeners::Listeners;
 pub use local::health_port;
-pub use preflight::{PreflightError, PreflightReport, preflight};
+pub use preflight::{PreflightError, PreflightReport, check_mode, preflight};
 pub use rehearsal::rehearse;
 pub(crate) use schedulers::SchedulerProblem;
 
@@ -76,8 +77,10 @@ pub struct Settings {
     pub backend: Backend,
     /// The kube-proxy mode that this proxy imitates. The mode decides which traffic is blocked.
     pub mode: Mode,
-    /// Whether the mode is `nftables` only because no mode was set.
-    pub defaults_to_nftables: bool,
+    /// Whether the proxy has neither a mode nor a configuration file.
+    pub is_mode_unset: bool,
+    /// The variant of iptables that the proxy writes.
+    pub iptables: IptablesVariant,
     /// The takeover checks whose findings are only warnings.
     pub ignored_checks: Vec<TakeoverCheck>,
     /// The layout of the nftables rules.
@@ -94,9 +97,6 @@ pub struct Settings {
     pub primary_node_ports: bool,
     /// Whether to ignore the `externalIPs` of all Services.
     pub ignore_external_ips: bool,
-    /// Whether to take kube-proxy's place among the iptables rules: maintain `KUBE-FORWARD` and `KUBE-NODEPORTS` in the table `filter`,
-    /// and apply NAT before the table `nat`.
-    pub forward_chain: bool,
     /// How the virtual servers of kube-proxy's mode `ipvs` are removed.
     pub ipvs: DrainSettings,
     /// The `KubeProxyConfiguration` that `/configz` returns.
@@ -118,7 +118,8 @@ impl Default for Settings {
             min_sync_period: Duration::ZERO,
             backend: Backend::default(),
             mode: Mode::default(),
-            defaults_to_nftables: false,
+            is_mode_unset: false,
+            iptables: IptablesVariant::default(),
             ignored_checks: Vec::new(),
             layout: RuleLayout::default(),
             scheduler: Scheduler::default(),
@@ -127,7 +128,6 @@ impl Default for Settings {
             probes: None,
             primary_node_ports: false,
             ignore_external_ips: false,
-            forward_chain: false,
             ipvs: DrainSettings::default(),
             configuration: None,
         }
@@ -135,8 +135,19 @@ impl Default for Settings {
 }
 
 impl Settings {
-    pub(crate) const fn nat_order(&self) -> NatOrder {
-        if self.forward_chain { NatOrder::BeforeIptables } else { NatOrder::Standard }
+    /// Whether the proxy takes kube-proxy's place among the iptables rules: it maintains `KUBE-FORWARD` and `KUBE-NODEPORTS` in the table
+    /// `filter`, and applies NAT before the table `nat`.
+    pub(crate) fn joins_iptables(&self) -> bool {
+        self.mode != Mode::Nftables
+    }
+
+    /// Whether the check `proxy-mode` applies.
+    pub(crate) fn needs_mode(&self) -> bool {
+        self.is_mode_unset && !self.ignored_checks.contains(&TakeoverCheck::ProxyMode)
+    }
+
+    pub(crate) fn nat_order(&self) -> NatOrder {
+        if self.joins_iptables() { NatOrder::BeforeIptables } else { NatOrder::Standard }
     }
 
     /// Creates the empty cache of a proxy with these settings.

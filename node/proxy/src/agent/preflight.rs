@@ -73,7 +73,7 @@ pub enum PreflightError {
     /// The cluster has no Node of this name, so no endpoint would count as local.
     #[error("the Node {0:?} was not found; check --hostname-override")]
     NoNode(String),
-    /// Replacing the running kube-proxy would do harm. Each item is the message of a failed check.
+    /// Replacing the node's rules would do harm. Each item is the message of a failed check.
     #[error("{}", .0.join(". "))]
     Takeover(Vec<String>),
 }
@@ -83,7 +83,7 @@ pub enum PreflightError {
 pub struct PreflightReport {
     /// The individual features that would not work.
     pub warnings: BTreeSet<String>,
-    /// The messages of the failed takeover checks. It is empty unless kube-proxy runs.
+    /// The messages of the failed takeover checks.
     pub failed_checks: Vec<String>,
 }
 
@@ -130,21 +130,31 @@ pub async fn preflight(client: &Client, settings: &Settings) -> Result<Preflight
     Ok(PreflightReport { warnings, failed_checks })
 }
 
-/// Runs the takeover checks if kube-proxy serves the node, in the mode `previous`. Returns the warnings of the ignored checks that fail,
-/// and the messages of the others.
+/// Fails if the takeover check `proxy-mode` does. This needs no API server.
+pub fn check_mode(settings: &Settings) -> Result<(), PreflightError> {
+    let finding = mode_finding(settings).filter(|_| settings.needs_mode());
+    finding.map_or(Ok(()), |finding| Err(PreflightError::Takeover(vec![finding.to_string()])))
+}
+
+fn mode_finding(settings: &Settings) -> Option<Finding> {
+    let Settings { is_mode_unset, families, proxy_name, .. } = settings;
+    (*is_mode_unset && migrate::has_rules_of_mode_nftables(families, proxy_name.as_deref()))
+        .then(Finding::missing_mode)
+}
+
+/// Runs the takeover checks. `previous` is the mode of kube-proxy, if it serves the node. Returns the warnings of the ignored checks that
+/// fail, and the messages of the others.
 pub(super) async fn takeover_checks(
     inputs: PlanInputs<'_>,
     settings: &Settings,
     previous: Option<Mode>,
 ) -> (Vec<String>, Vec<String>) {
-    let Some((replacement, previous)) = replacement(inputs, settings).zip(previous) else {
-        return Default::default();
-    };
-    let (ignored, failed): (Vec<_>, Vec<_>) = replacement
-        .findings(previous)
-        .await
-        .into_iter()
-        .partition(|finding| settings.ignored_checks.contains(&finding.check));
+    let mut findings = Vec::from_iter(mode_finding(settings));
+    if let Some((replacement, previous)) = replacement(inputs, settings).zip(previous) {
+        findings.extend(replacement.findings(previous).await);
+    }
+    let (ignored, failed): (Vec<_>, Vec<_>) =
+        findings.into_iter().partition(|finding| settings.ignored_checks.contains(&finding.check));
     (
         ignored.into_iter().map(|finding| finding.warning).collect(),
         failed.iter().map(Finding::to_string).collect(),
@@ -178,9 +188,8 @@ pub(super) fn replacement<'a>(inputs: PlanInputs<'a>, settings: &'a Settings) ->
         backend: settings.backend,
         sysctls: &settings.sysctls,
         drain: &settings.ipvs,
-        writes_forward_chain: settings.forward_chain,
-        opens_health_ports: settings.forward_chain,
-        defaults_to_nftables: settings.defaults_to_nftables,
+        iptables: settings.iptables,
+        opens_health_ports: settings.joins_iptables(),
     })
 }
 

@@ -6,7 +6,7 @@ use service_netlink::socket::Notifications;
 use super::traces::{HandleReader, Handles, Sign};
 use crate::{
     config::Backend,
-    iptables::{self, Tool},
+    iptables::{self, IptablesVariant},
     migrate,
     names::{CANARY, IPVS_CANARY},
     nft::{netlink::Netlink, run::Kernel as _},
@@ -92,15 +92,15 @@ impl Detector {
     ///
     /// Legacy iptables has no notifications, so a proxy with the iptables back end must list the table `nat`. The canary is visible
     /// only for a while: once it has appeared, the iptables back end keeps it for one sync and then deletes it.
-    pub(super) fn check_legacy_iptables(&self) -> impl Future<Output = Option<Sign>> + use<> {
+    pub(super) fn check_legacy_iptables(
+        &self,
+        variant: IptablesVariant,
+    ) -> impl Future<Output = Option<Sign>> + use<> {
         let family =
             self.handles.first().map(|(family, _)| *family).filter(|_| self.backend == Backend::Iptables);
         async move {
-            let family = family.filter(|family| migrate::has_legacy_nat(*family))?;
-            let tool = Tool::system(family);
-            if tool.uses_nftables().await.ok()? {
-                return None;
-            }
+            let tool =
+                variant.tool(family.filter(|family| variant.is_legacy && migrate::has_legacy_nat(*family))?);
             let saved = iptables::parse(&tool.save_table("nat").await.ok()?);
             let nat = saved.get("nat")?;
             (nat.contains_key(CANARY) || nat.contains_key(IPVS_CANARY)).then_some(Sign::Iptables)

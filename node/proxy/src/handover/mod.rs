@@ -5,6 +5,7 @@
 //! reasons and limits.
 
 mod detector;
+mod hold;
 mod peers;
 mod search;
 mod successor;
@@ -18,7 +19,12 @@ use std::{
 use service_api::address::Family;
 use tokio::{net::UnixListener, runtime::Handle, task::JoinHandle, time::timeout_at};
 
-use crate::{config::Backend, migrate, names};
+use crate::{
+    agent::Settings,
+    config::{Backend, Mode},
+    iptables::IptablesVariant,
+    migrate, names,
+};
 use detector::Detector;
 use search::KubeProxy;
 pub(crate) use search::{HEALTH_PORT, METRICS_PORT, Search};
@@ -46,7 +52,7 @@ pub(crate) enum Role {
     ReleasingAllPorts,
     /// The proxy has seen a sign of kube-proxy and leaves all ports and the rules to it, although no search has found kube-proxy yet.
     Paused,
-    /// Another proxy serves the node.
+    /// Another proxy serves the node, or a failed takeover check holds this proxy back.
     Waiting,
 }
 
@@ -61,6 +67,7 @@ impl Role {
 }
 
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Handover {
     role: Role,
     /// When the role began, or when the last sign of kube-proxy was seen.
@@ -70,6 +77,8 @@ pub(crate) struct Handover {
     /// The families that have Services, once they are known.
     used_families: Option<Vec<Family>>,
     backend: Backend,
+    iptables: IptablesVariant,
+    needs_mode: bool,
     /// The node's lock. An abstract socket belongs to the network namespace, and is released however the process exits.
     lock: Option<UnixListener>,
     /// Whether the proxy runs without the lock, for example because an unprivileged process holds the lock.
@@ -80,6 +89,11 @@ pub(crate) struct Handover {
     search_task: Option<JoinHandle<SearchResult>>,
     /// The result of the last search.
     kube_proxy: Option<KubeProxy>,
+    /// When a search last found kube-proxy.
+    last_seen: Instant,
+    /// kube-proxy's mode, if a takeover check failed when kube-proxy was last seen.
+    failed_in_mode: Option<Mode>,
+    is_holding_back: bool,
     /// The strongest sign of kube-proxy since this proxy last entered the role `Serving`.
     sign: Option<Sign>,
     has_served: bool,
@@ -91,27 +105,26 @@ pub(crate) struct Handover {
 
 impl Handover {
     /// The searches for kube-proxy run on `runtime`, so that a long sync does not delay them.
-    pub(crate) fn new(
-        proxy_name: Option<String>,
-        families: &[Family],
-        backend: Backend,
-        search: Search,
-        runtime: Handle,
-    ) -> Self {
+    pub(crate) fn new(settings: &Settings, runtime: Handle) -> Self {
         let mut handover = Self {
             role: Role::Starting,
             since: Instant::now(),
-            proxy_name,
-            families: families.to_vec(),
+            proxy_name: settings.proxy_name.clone(),
+            families: settings.families.clone(),
             used_families: None,
-            backend,
+            backend: settings.backend,
+            iptables: settings.iptables,
+            needs_mode: settings.needs_mode(),
             lock: None,
             ignores_lock: false,
-            detector: Detector::new(families, backend),
-            search,
+            detector: Detector::new(&settings.families, settings.backend),
+            search: Search::new(settings.health, settings.metrics),
             runtime,
             search_task: None,
             kube_proxy: None,
+            last_seen: Instant::now(),
+            failed_in_mode: None,
+            is_holding_back: false,
             sign: None,
             has_served: false,
             has_warned: false,
@@ -181,7 +194,7 @@ impl Handover {
     /// Checks legacy iptables for signs of kube-proxy, which is too expensive for [`Self::check`].
     pub(crate) async fn check_legacy_iptables(&mut self) {
         if self.proxy_name.is_none() && self.role == Role::Serving {
-            let sign = self.detector.check_legacy_iptables().await;
+            let sign = self.detector.check_legacy_iptables(self.iptables).await;
             self.handle_sign(sign);
         }
     }
@@ -223,14 +236,17 @@ impl Handover {
         // A single search that finds nothing may have coincided with a restart of kube-proxy.
         let absent = std::mem::replace(&mut self.kube_proxy, found).is_none() && self.kube_proxy.is_none();
         let present = self.kube_proxy.is_some();
+        if present {
+            (self.last_seen, self.is_holding_back) = (began, false);
+        }
         match self.role {
             Role::Starting | Role::Waiting => {
                 let locked = self.take_lock().await;
-                if locked && absent {
+                if locked && absent && !self.holds_back().await {
                     self.take_over();
                 } else if self.role == Role::Starting {
                     self.start_waiting();
-                } else if locked && self.rules_would_go_stale() {
+                } else if locked && self.rules_would_go_stale() && !self.lacks_mode() {
                     self.resume_writing();
                 }
             }
@@ -346,7 +362,7 @@ impl Handover {
 
     fn serve(&mut self) {
         self.role = Role::Serving;
-        self.sign = None;
+        (self.sign, self.failed_in_mode) = (None, None);
         self.has_served = true;
         self.has_warned = false;
         self.families_to_clean.clear();
@@ -378,7 +394,12 @@ impl Handover {
             Some(KubeProxy { pid: Some(pid), .. }) => format!("kube-proxy, process {pid}"),
             _ => "service-controller-manager proxy".to_owned(),
         };
-        tracing::warn!(other, "waiting: another proxy serves this node; stop it, and this proxy takes over");
+        if !self.is_holding_back {
+            tracing::warn!(
+                other,
+                "waiting: another proxy serves this node; stop it, and this proxy takes over"
+            );
+        }
         (self.role, self.since) = (Role::Waiting, Instant::now());
         // An earlier instance of this proxy that was killed may have left a table too.
         self.families_to_clean.clone_from(&self.families);
@@ -429,11 +450,13 @@ impl Handover {
                 _ if !complete && !force => Ok(false),
                 Some(_) if !complete && self.used_families().contains(&family) => Ok(false),
                 Some(Backend::Iptables) if shares_chains_with_ipvs => {
-                    migrate::flush_filter_chains(family).await.map(|()| true)
+                    migrate::flush_filter_chains(self.iptables.tool(family)).await.map(|()| true)
                 }
                 Some(Backend::Iptables) => migrate::remove_table(family, None).map(|()| true),
                 Some(Backend::Nftables) if self.backend == Backend::Iptables => {
-                    migrate::remove_rules(&[family], kube_proxy_backend, false).await.map(|()| true)
+                    migrate::remove_rules(&[family], self.iptables, kube_proxy_backend, false)
+                        .await
+                        .map(|()| true)
                 }
                 Some(Backend::Nftables) => migrate::remove_shared_sets(family).map(|done| done || force),
                 // kube-proxy's mode is unknown, so the table is kept: kube-proxy may be using it by now.

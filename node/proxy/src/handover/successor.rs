@@ -2,7 +2,7 @@
 
 use service_api::address::Family;
 
-use super::Handover;
+use super::{Handover, Role};
 use crate::config::{Backend, Mode};
 
 impl Handover {
@@ -33,10 +33,9 @@ impl Handover {
         self.unsynced_families().next().is_none()
     }
 
-    /// The mode of the kube-proxy that this proxy is going to replace. Returns `None` if no kube-proxy was found, or if this process has
-    /// already served the node.
+    /// The mode of the kube-proxy that this proxy waits for, if any.
     pub(crate) fn predecessor_mode(&self) -> Option<Mode> {
-        Some(self.kube_proxy.as_ref().filter(|_| !self.has_served)?.mode())
+        Some(self.kube_proxy.as_ref().filter(|_| self.role == Role::Waiting)?.mode())
     }
 
     /// Whether kube-proxy's mode is `ipvs` or unknown. Returns `None` if no kube-proxy was found.

@@ -9,8 +9,9 @@ mod syncer;
 mod tool;
 
 pub use syncer::IptablesSyncer;
+pub use tool::IptablesVariant;
 
 pub(crate) use prefix::Prefix;
 pub(crate) use render::{Variant, render};
-pub(crate) use ruleset::{is_built_in, is_proxy_chain, parse, target};
+pub(crate) use ruleset::{is_built_in, is_proxy_chain, parse, target, words};
 pub(crate) use tool::Tool;

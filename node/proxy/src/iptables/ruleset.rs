@@ -25,10 +25,24 @@ pub(crate) fn parse(text: &str) -> Ruleset {
     tables
 }
 
-/// The chain or target that a rule jumps to. Quoted text is skipped.
+/// The words of a rule, without the text of its comments. A quoted text is one word.
+pub(crate) fn words(rule: &str) -> impl Iterator<Item = &str> {
+    let (mut is_quoted, mut is_escaped, mut is_comment) = (false, false, false);
+    let ends_word = move |character| {
+        is_quoted ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        character == ' ' && !is_quoted
+    };
+    rule.split(ends_word).filter(|word| !word.is_empty()).filter(move |word| {
+        let is_text = is_comment;
+        is_comment = !is_text && *word == "--comment";
+        !is_text
+    })
+}
+
+/// The chain or target that a rule jumps to.
 pub(crate) fn target(rule: &str) -> Option<&str> {
-    let words = rule.split('"').step_by(2).flat_map(str::split_whitespace);
-    words.skip_while(|word| !matches!(*word, "-j" | "-g")).nth(1)
+    words(rule).skip_while(|word| !matches!(*word, "-j" | "-g")).nth(1)
 }
 
 pub(crate) fn is_built_in(chain: &str) -> bool {

@@ -13,7 +13,7 @@ use super::{
     effect::udp_frontend,
     render::{Variant, render},
     ruleset::{Ruleset, is_built_in, parse},
-    tool::Tool,
+    tool::{IptablesVariant, Tool},
 };
 use crate::{
     boolean_sysctl::BooleanSysctl,
@@ -30,6 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 struct Tables {
     family: Family,
+    tool: Tool,
     /// The rules that were last written.
     written: Ruleset,
     /// The tables that the last read could not list, each with the cause and the remedy.
@@ -116,13 +117,15 @@ pub struct IptablesSyncer {
 
 impl IptablesSyncer {
     /// Checks the tools. A family that is unusable is logged and skipped; it is an error if all families are unusable.
-    pub async fn open(families: &[Family]) -> Result<Self, RunError> {
+    pub async fn open(families: &[Family], iptables: IptablesVariant) -> Result<Self, RunError> {
         let (mut usable, mut unusable) = (Vec::new(), Vec::new());
         for &family in families {
-            match Tool::system(family).check().await {
+            let tool = iptables.tool(family);
+            match tool.check().await {
                 Ok(()) => {
                     usable.push(Tables {
                         family,
+                        tool,
                         written: Ruleset::new(),
                         unreadable: BTreeMap::new(),
                         found_frontends: BTreeSet::new(),
@@ -159,7 +162,7 @@ impl IptablesSyncer {
         let services = inputs.cluster.services().map(|(key, _)| key.clone()).collect();
         for tables in &self.families {
             let rules = parse(&render(inputs, tables.family, self.variant, &services));
-            let tool = Tool::system(tables.family).for_proxy(inputs.cluster.proxy_name());
+            let tool = tables.tool.for_proxy(inputs.cluster.proxy_name());
             tool.test(&diff::script(&Ruleset::new(), &rules)).await.map_err(update_error)?;
         }
         Ok(())
@@ -168,7 +171,7 @@ impl IptablesSyncer {
     /// Reads the kernel's rules and builds the script of the first sync, without running it.
     pub(crate) async fn rehearse(mut self, inputs: PlanInputs<'_>) {
         for tables in &mut self.families {
-            let tool = Tool::system(tables.family).for_proxy(inputs.cluster.proxy_name());
+            let tool = tables.tool.for_proxy(inputs.cluster.proxy_name());
             let (saved, _) = tables.read(tool).await;
             tables.written = parse(&render(inputs, tables.family, self.variant, &self.rejected));
             std::hint::black_box(diff::script(&saved, &tables.written));
@@ -230,8 +233,7 @@ impl IptablesSyncer {
         report: &mut Report,
     ) -> io::Result<()> {
         let tables = &mut self.families[index];
-        let (tool, mut reread) =
-            (Tool::system(tables.family).for_proxy(inputs.cluster.proxy_name()), self.reread);
+        let (tool, mut reread) = (tables.tool.for_proxy(inputs.cluster.proxy_name()), self.reread);
         let variant = Variant {
             forward_invalid: self.variant.forward_invalid || BooleanSysctl::tcp_be_liberal().is_on(),
             routes_loopback: BooleanSysctl::route_localnet().is_on(),
@@ -309,6 +311,7 @@ mod tests {
     fn a_new_canary_survives_one_sync() {
         let mut tables = Tables {
             family: Family::V4,
+            tool: Tool::system(Family::V4),
             written: parse("*nat\n:KUBE-SERVICES - [0:0]\nCOMMIT\n"),
             unreadable: BTreeMap::new(),
             found_frontends: BTreeSet::new(),

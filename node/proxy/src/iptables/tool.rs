@@ -7,6 +7,24 @@ use tokio::{io::AsyncWriteExt as _, process::Command};
 
 use super::Prefix;
 
+/// The variant of iptables that the proxy writes: nft or legacy.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct IptablesVariant {
+    pub(crate) is_legacy: bool,
+    /// Whether the programs without a variant in their names are those of the other variant.
+    pub(crate) overrides_system: bool,
+}
+
+impl IptablesVariant {
+    pub(crate) const fn tool(self, family: Family) -> Tool {
+        match (self.overrides_system, self.is_legacy) {
+            (false, _) => Tool::system(family),
+            (true, true) => Tool::legacy(family),
+            (true, false) => Tool::named(family, "iptables-nft", "ip6tables-nft"),
+        }
+    }
+}
+
 /// The save and restore programs for one IP family, found on `PATH`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tool {
@@ -17,25 +35,17 @@ pub(crate) struct Tool {
 }
 
 impl Tool {
-    /// The variant of iptables (nft or legacy) that the distribution selected.
+    const fn named(family: Family, ipv4: &'static str, ipv6: &'static str) -> Self {
+        Self { name: if matches!(family, Family::V4) { ipv4 } else { ipv6 }, chain_prefix: None }
+    }
+
+    /// The variant of iptables that the distribution selected.
     pub(crate) const fn system(family: Family) -> Self {
-        Self {
-            name: match family {
-                Family::V4 => "iptables",
-                Family::V6 => "ip6tables",
-            },
-            chain_prefix: None,
-        }
+        Self::named(family, "iptables", "ip6tables")
     }
 
     pub(crate) const fn legacy(family: Family) -> Self {
-        Self {
-            name: match family {
-                Family::V4 => "iptables-legacy",
-                Family::V6 => "ip6tables-legacy",
-            },
-            chain_prefix: None,
-        }
+        Self::named(family, "iptables-legacy", "ip6tables-legacy")
     }
 
     /// Returns a tool for the proxy with this `--service-proxy-name`. The tool presents that proxy's chains under kube-proxy's names.

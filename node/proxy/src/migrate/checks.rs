@@ -1,14 +1,19 @@
-//! The takeover checks. They find the setups in which replacing a running kube-proxy would open a port, cut off traffic, or leave rules that
-//! this proxy cannot remove. A failed check stops the move while kube-proxy still serves the node. It never delays a takeover.
+//! The takeover checks. They find the setups in which replacing a node's rules would open a port, cut off traffic, or leave rules that
+//! this proxy cannot remove. A failed check stops the move while kube-proxy still serves the node.
 
 use std::fmt;
 
+use service_api::address::Family;
+use service_netlink::message::family_number;
+
 use super::{
-    firewall::read_legacy, has_legacy_nat, ipvs::has_ipvs_interface, netlink, warnings::Replacement,
+    firewall::has_legacy_chain, has_legacy_nat, input_firewall, ipvs::has_ipvs_interface, netlink,
+    warnings::Replacement,
 };
 use crate::{
     config::{Backend, Mode},
     iptables::Tool,
+    names,
 };
 
 /// Whoever accepts the finding about legacy iptables after IPVS also accepts what the check of the firewall could not read.
@@ -27,7 +32,7 @@ pub enum TakeoverCheck {
     IpvsFirewall,
     /// Only IPVS closes the node's own ports on an external address.
     IpvsLocalAddresses,
-    /// kube-proxy's mode is `iptables`, and this proxy's mode defaulted to `nftables`.
+    /// The node's rules are of mode `nftables`, and this proxy has no mode.
     ProxyMode,
 }
 
@@ -55,6 +60,15 @@ pub(crate) struct Finding {
     pub(crate) warning: String,
 }
 
+impl Finding {
+    pub(crate) fn missing_mode() -> Self {
+        let warning = "the node's rules are of mode nftables, but this proxy has no mode and defaults to iptables, which would open node \
+            ports on all addresses and in a firewall; pass --proxy-mode=nftables to keep them closed, --proxy-mode=iptables to open \
+            them, or kube-proxy's configuration file";
+        Self { check: TakeoverCheck::ProxyMode, warning: warning.to_owned() }
+    }
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, warning) = (self.check.name(), &self.warning);
@@ -65,6 +79,24 @@ impl fmt::Display for Finding {
     }
 }
 
+/// Whether kube-proxy or this proxy has written a proxy's table in mode `nftables`. Our other modes leave `nat-prerouting` empty.
+pub(crate) fn has_rules_of_mode_nftables(families: &[Family], proxy_name: Option<&str>) -> bool {
+    let table = names::table(proxy_name);
+    families
+        .iter()
+        .any(|family| !netlink::read_chain(family_number(*family), &table, "nat-prerouting").is_empty())
+}
+
+/// Whether the rules remain for which a check can fail next to a kube-proxy in this mode. Legacy iptables counts if it cannot be read.
+pub(crate) async fn has_kube_proxy_rules(families: &[Family], mode: Mode) -> bool {
+    for &family in families.iter().filter(|_| mode == Mode::Iptables) {
+        if has_legacy_chain(family, "nat", "KUBE-SERVICES").await.unwrap_or(true) {
+            return true;
+        }
+    }
+    mode == Mode::Ipvs && has_ipvs_interface()
+}
+
 impl Replacement<'_> {
     /// Runs the checks against a kube-proxy that runs in the mode `previous`.
     pub(crate) async fn findings(self, previous: Mode) -> Vec<Finding> {
@@ -72,15 +104,11 @@ impl Replacement<'_> {
         let mut findings = Vec::new();
         for check in TakeoverCheck::ALL {
             let warning = match check {
-                TakeoverCheck::LegacyIptables if previous != Mode::Nftables => self.legacy_rules_warning(uses_ipvs).await,
+                TakeoverCheck::LegacyIptables if previous != Mode::Nftables => {
+                    self.legacy_rules_warning(uses_ipvs).await
+                }
                 TakeoverCheck::IpvsFirewall if uses_ipvs => self.input_firewall_warning().await,
                 TakeoverCheck::IpvsLocalAddresses if uses_ipvs => self.local_route_warning(),
-                TakeoverCheck::ProxyMode if previous == Mode::Iptables && self.defaults_to_nftables => Some(
-                    "kube-proxy runs in mode iptables, but this proxy has no mode and defaults to nftables, which serves node ports only \
-                     on the Node's primary addresses and opens nothing in a firewall; use kube-proxy's configuration file, or set \
-                     --proxy-mode to iptables or nftables"
-                        .to_owned(),
-                ),
                 _ => None,
             };
             findings.extend(warning.map(|warning| Finding { check, warning }));
@@ -93,11 +121,10 @@ impl Replacement<'_> {
         if self.families.iter().any(|family| netlink::has_chain(*family, "nat", "KUBE-SERVICES")) {
             return None;
         }
-        for &family in self.families.iter().filter(|family| has_legacy_nat(**family)) {
-            // The iptables back end rewrites kube-proxy's chains if its own programs are the legacy ones.
-            let rewrites = self.backend == Backend::Iptables
-                && matches!(Tool::system(family).uses_nftables().await, Ok(false));
-            if !rewrites && let Err(error) = Tool::legacy(family).check().await {
+        // The iptables back end rewrites kube-proxy's chains if it uses the same variant.
+        let rewrites = self.backend == Backend::Iptables && self.iptables.is_legacy;
+        for &family in self.families.iter().filter(|family| !rewrites && has_legacy_nat(**family)) {
+            if let Err(error) = Tool::legacy(family).check().await {
                 let more = if uses_ipvs { UNCHECKED_FIREWALL } else { LOST_RULE };
                 return Some(format!(
                     "this proxy cannot remove kube-proxy's rules from legacy iptables ({error}), so a Service without endpoints would \
@@ -110,17 +137,13 @@ impl Replacement<'_> {
     }
 
     async fn input_firewall_warning(self) -> Option<String> {
-        let mut chains = Vec::new();
-        for &family in self.families.iter().filter(|family| self.inputs.cluster.has_services(**family)) {
-            chains.extend(netlink::filtering_input_chains(family).unwrap_or_default());
-            if matches!(read_legacy(family, "filter").await, Ok(Some(filter)) if filter.may_drop("INPUT")) {
-                chains.push(format!("INPUT of {}", Tool::legacy(family).name()));
-            }
-        }
-        let chain = chains.first()?;
-        Some(format!(
-            "the chain {chain} filters the traffic that IPVS serves, but this proxy's traffic bypasses it, so a takeover would open the \
-             node ports and load balancers that it blocks; block them with loadBalancerSourceRanges or nodePortAddresses, or in prerouting"
-        ))
+        let rules = input_firewall::matching_rules(self.families, self.inputs).await;
+        (!rules.is_empty()).then(|| {
+            format!(
+                "{}. This proxy's traffic bypasses the input hook, so a takeover would open the node ports and load balancers that the \
+                 firewall blocks there; block them with loadBalancerSourceRanges or nodePortAddresses, or in prerouting",
+                rules.join("; ")
+            )
+        })
     }
 }

@@ -12,7 +12,10 @@ use service_netlink::{
     nftables::{Batch, Kind, hook, push_rule},
 };
 
-use super::plan::{Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS};
+use super::{
+    matches::Match,
+    plan::{Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS},
+};
 use crate::endpoint::Protocol;
 
 // From `linux/netfilter/nf_tables.h`.
@@ -98,9 +101,9 @@ impl FilterChain {
                 Self::Forward { drops_invalid, .. } => {
                     accepting.count() == 2 && filter.has_jump(KUBE_FORWARD, "DROP") == *drops_invalid
                 }
-                Self::NodePorts(ports) => {
-                    accepting.map(|jump| jump.tcp_port).eq(ports.iter().copied().map(Some))
-                }
+                Self::NodePorts(ports) => accepting
+                    .map(|jump| jump.matches.iter().find_map(Match::only_port))
+                    .eq(ports.iter().copied().map(Some)),
             }
     }
 

@@ -15,26 +15,41 @@ use super::{
     has_legacy_table, netlink,
     plan::{Inventory, KUBE_FORWARD, KUBE_NODEPORTS},
 };
-use crate::iptables::Tool;
+use crate::iptables::{IptablesVariant, Tool};
 
-const KUBELET_CHAIN: &str = "KUBE-KUBELET-CANARY";
+/// The chains that the kubelet creates in the node's variant of iptables, each with its table.
+const KUBELET_CHAINS: [(&str, &str); 3] =
+    [("mangle", "KUBE-IPTABLES-HINT"), ("mangle", "KUBE-KUBELET-CANARY"), ("filter", "KUBE-KUBELET-CANARY")];
+
+/// Chooses the variant that has a chain of the kubelet (nft if both have one), or else the variant on `PATH`.
+///
+/// Call this only once, as kube-proxy's image does, because a firewall's reload can remove the kubelet's chains for a while.
+pub async fn choose_iptables(families: &[Family]) -> IptablesVariant {
+    let is_system_legacy = matches!(Tool::system(Family::V4).uses_nftables().await, Ok(false));
+    let mut is_legacy = is_system_legacy;
+    for &family in families {
+        for (table, chain) in KUBELET_CHAINS {
+            is_legacy = is_legacy || matches!(has_legacy_chain(family, table, chain).await, Ok(true));
+        }
+    }
+    is_legacy &= !families.iter().copied().any(kubelet_uses_nft);
+    IptablesVariant { is_legacy, overrides_system: is_legacy != is_system_legacy }
+}
+
+fn kubelet_uses_nft(family: Family) -> bool {
+    KUBELET_CHAINS.iter().any(|(table, chain)| netlink::has_chain(family, table, chain))
+}
 
 /// The table `filter` to which the proxy writes. Like kube-proxy, the proxy uses only one variant of iptables.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FilterTable {
     family: Family,
-    pub(super) is_legacy: bool,
+    is_legacy: bool,
 }
 
 impl FilterTable {
-    /// Chooses the variant that has the kubelet's chain (nft if both have it), or else the variant on `PATH`.
-    pub(crate) async fn of(family: Family) -> Self {
-        let has_kubelet_chain =
-            |filter: Inventory<String>| filter.chains.iter().any(|chain| chain == KUBELET_CHAIN);
-        let is_legacy = !netlink::has_chain(family, "filter", KUBELET_CHAIN)
-            && (read_legacy(family, "filter").await.ok().flatten().is_some_and(has_kubelet_chain)
-                || matches!(Tool::system(family).uses_nftables().await, Ok(false)));
-        Self { family, is_legacy }
+    pub(crate) const fn new(family: Family, iptables: IptablesVariant) -> Self {
+        Self { family, is_legacy: iptables.is_legacy }
     }
 
     /// Whether the node's firewall may be in legacy iptables, which cannot be read. A rule in this table would then also drop the packets
@@ -42,7 +57,7 @@ impl FilterTable {
     pub(crate) async fn may_be_the_wrong_variant(self) -> bool {
         let family = self.family;
         !self.is_legacy
-            && !netlink::has_chain(family, "filter", KUBELET_CHAIN)
+            && !kubelet_uses_nft(family)
             && read_legacy(family, "filter").await.is_err()
             && !netlink::read_filter_chain(family, KUBE_FORWARD)
                 .is_ok_and(|filter| filter.has_jump(KUBE_FORWARD, "DROP"))
@@ -121,6 +136,10 @@ pub(super) async fn read_legacy(family: Family, table: &str) -> Result<Option<In
     }
     let saved = Tool::legacy(family).save_table(table).await?;
     Ok(Inventory::parse(&saved).remove(table))
+}
+
+pub(super) async fn has_legacy_chain(family: Family, table: &str, chain: &str) -> Result<bool> {
+    Ok(read_legacy(family, table).await?.is_some_and(|table| table.chains.iter().any(|name| name == chain)))
 }
 
 fn log_written<Id>(tool: Tool, chain: &FilterChain, before: &Inventory<Id>, is_expected: bool) {

@@ -7,8 +7,10 @@
 mod checks;
 mod filter_chain;
 mod firewall;
+mod input_firewall;
 mod ipvs;
 mod loopback;
+mod matches;
 mod netlink;
 mod node_ports;
 mod plan;
@@ -20,7 +22,7 @@ use service_api::address::Family;
 
 use crate::{
     config::Backend,
-    iptables::Tool,
+    iptables::{IptablesVariant, Tool},
     nft::{
         netlink::Netlink,
         op::Op,
@@ -29,10 +31,11 @@ use crate::{
     },
     sync::Syncer,
 };
-pub(crate) use checks::Finding;
 pub use checks::TakeoverCheck;
+pub(crate) use checks::{Finding, has_kube_proxy_rules, has_rules_of_mode_nftables};
 pub(crate) use filter_chain::{FilterChain, Placement};
 pub(crate) use firewall::FilterTable;
+pub use firewall::choose_iptables;
 pub(crate) use ipvs::{Drain, DrainError, has_ipvs_interface};
 pub use ipvs::{DrainSettings, remove_ipvs};
 pub(crate) use loopback::ensure_loopback_guard;
@@ -47,26 +50,25 @@ pub(crate) use warnings::Replacement;
 /// With `opens_health_ports`, `KUBE-NODEPORTS` stays in the table `filter` to which this proxy writes.
 pub async fn remove_rules(
     families: &[Family],
+    iptables: IptablesVariant,
     in_use: Option<Backend>,
     opens_health_ports: bool,
 ) -> io::Result<()> {
     let has_nftables = has_nftables();
     let mut results = Vec::new();
     for &family in families {
-        let system = Tool::system(family);
         let writes_nft = match in_use {
-            Some(Backend::Iptables) => match system.uses_nftables().await {
+            Some(Backend::Iptables) => match iptables.tool(family).uses_nftables().await {
                 Ok(nft) => Some(nft),
                 // The back end does not serve this family.
                 Err(_) => continue,
             },
             _ => None,
         };
-        let own_table = if opens_health_ports { Some(FilterTable::of(family).await) } else { None };
         let [kept_in_nft, kept_in_legacy] = [false, true].map(|is_legacy| -> &'static [&'static str] {
-            match (in_use, own_table) {
-                (None, _) => &[],
-                (_, Some(table)) if table.is_legacy == is_legacy => &[KUBE_FORWARD, KUBE_NODEPORTS],
+            match in_use {
+                None => &[],
+                _ if opens_health_ports && iptables.is_legacy == is_legacy => &[KUBE_FORWARD, KUBE_NODEPORTS],
                 _ => &[KUBE_FORWARD],
             }
         });
@@ -80,7 +82,7 @@ pub async fn remove_rules(
         };
         if has_nftables && writes_nft != Some(true) {
             let removed = tokio::task::spawn_blocking(move || netlink::remove(family, kept_in_nft)).await?;
-            results.push(removed.map(|chains| log(system, chains)).map_err(io::Error::other));
+            results.push(removed.map(|chains| log(Tool::system(family), chains)).map_err(io::Error::other));
         }
         let has_nat = has_legacy_nat(family);
         if writes_nft != Some(false) && (has_nat || has_legacy_table(family, "filter")) {
@@ -104,12 +106,17 @@ pub async fn remove_rules(
 }
 
 /// Like [`remove_rules`], for the proxy with this `--service-proxy-name`. The rules of other proxies stay.
-pub async fn remove_named_rules(families: &[Family], name: &str, in_use: Option<Backend>) -> io::Result<()> {
+pub async fn remove_named_rules(
+    families: &[Family],
+    iptables: IptablesVariant,
+    name: &str,
+    in_use: Option<Backend>,
+) -> io::Result<()> {
     for &family in families {
         if in_use != Some(Backend::Nftables) && has_nftables() {
             remove_table(family, Some(name))?;
         }
-        let tool = Tool::system(family).for_proxy(Some(name));
+        let tool = iptables.tool(family).for_proxy(Some(name));
         // If the iptables programs do not work, the iptables back end cannot have written any rules.
         if in_use != Some(Backend::Iptables) && tool.check().await.is_ok() {
             let saved = tool.save_table("filter").await? + &tool.save_table("nat").await?;
@@ -127,10 +134,10 @@ pub(crate) fn remove_table(family: Family, proxy_name: Option<&str>) -> io::Resu
 }
 
 /// Empties three filter chains that the iptables back end wrote. kube-proxy's mode `ipvs` does not rewrite these chains.
-pub(crate) async fn flush_filter_chains(family: Family) -> io::Result<()> {
+pub(crate) async fn flush_filter_chains(tool: Tool) -> io::Result<()> {
     let script =
         "*filter\n:KUBE-SERVICES - [0:0]\n:KUBE-EXTERNAL-SERVICES - [0:0]\n:KUBE-NODEPORTS - [0:0]\nCOMMIT\n";
-    Tool::system(family).restore(script).await
+    tool.restore(script).await
 }
 
 /// Deletes the shared layout's sets from a table that kube-proxy has taken over. Returns false while a rule still uses one of the sets.

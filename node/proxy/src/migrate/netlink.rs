@@ -1,11 +1,9 @@
 //! Reads the tables of iptables-nft, and removes kube-proxy's chains. These are nftables objects, so no iptables program is needed.
 
-use std::collections::HashSet;
-
 use netlink_bindings::utils::find_attr;
 use service_api::address::Family;
 use service_netlink::{
-    attributes::{Attributes as _, address_of, fixed, items, number, text},
+    attributes::{Attributes as _, fixed, items, number, text},
     expressions::{
         ACCEPT, DATA_VALUE, DATA_VERDICT, DROP, EXPR_DATA, EXPR_NAME, Header, VERDICT_CHAIN, VERDICT_CODE,
         ct, meta,
@@ -15,7 +13,10 @@ use service_netlink::{
     socket::{Socket, SocketError, Subsystem},
 };
 
-use super::plan::{Destination, Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS, is_kubernetes_chain};
+use super::{
+    matches::Match,
+    plan::{Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS},
+};
 use crate::{
     iptables::is_proxy_chain,
     names::{DRAIN_TABLE, TABLE},
@@ -37,9 +38,10 @@ const NFTA_META_KEY: u16 = 2;
 const NFTA_PAYLOAD_BASE: u16 = 2;
 const NFTA_PAYLOAD_OFFSET: u16 = 3;
 const NFTA_BITWISE_MASK: u16 = 4;
-const NFTA_CMP_DATA: u16 = 3;
 const TCP_FLAGS_OFFSET: u32 = 13;
 
+/// The target of a rule that ends with a verdict map, whose elements are not read.
+pub(super) const VERDICT_MAP: &str = "verdict map";
 /// The order of removal. `nat` comes first, because the load balancer firewall in `filter` must stay as long as the NAT rules exist.
 const TABLES: [&str; 3] = ["nat", "filter", "mangle"];
 /// The number of messages per transaction. This many fit into the default socket buffer.
@@ -132,70 +134,69 @@ pub(crate) fn has_chain(family: Family, table: &str, chain: &str) -> bool {
     matches!(found, Ok(Some(_)))
 }
 
+/// The rules of a chain, or none if it cannot be read.
+pub(super) fn read_chain(family: u8, table: &str, chain: &str) -> Vec<Jump<u64>> {
+    Socket::open(Subsystem::Netfilter)
+        .and_then(|mut socket| read_jumps(&mut socket, family, table, chain))
+        .unwrap_or_default()
+}
+
+/// A chain that is attached to a hook.
+pub(super) struct BaseChain {
+    pub(super) number: u8,
+    /// The table's family, as `nft` names it.
+    pub(super) family: &'static str,
+    pub(super) table: String,
+    pub(super) name: String,
+    /// Whether the chain's policy drops packets.
+    pub(super) drops: bool,
+}
+
 /// Returns the chains of the forward hook that drop DNAT connections by default. The chain `FORWARD` of iptables is left out. Each chain is
 /// returned as `family table chain`, the format that `nft` uses.
 pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
     let (mut socket, mut found) = (Socket::open(Subsystem::Netfilter)?, Vec::new());
-    for (family, number) in
-        [("inet", NFPROTO_INET), ("ip", family_number(Family::V4)), ("ip6", family_number(Family::V6))]
+    for BaseChain { number, family, table, name, drops } in
+        base_chains(&[Family::V4, Family::V6], hook::FORWARD)?
     {
-        for (table, chain, drops_by_policy) in base_chains(&mut socket, number, hook::FORWARD)? {
-            if number != NFPROTO_INET && table == "filter" && chain == "FORWARD" {
-                continue;
-            }
-            let decisions =
-                dump(&mut socket, &rules_request(number, &table, &chain), rule_drops_dnat_traffic)?;
-            if decisions.first().copied().unwrap_or(drops_by_policy) {
-                found.push(format!("{family} {table} {chain}"));
-            }
+        if number != NFPROTO_INET && table == "filter" && name == "FORWARD" {
+            continue;
+        }
+        let decisions = dump(&mut socket, &rules_request(number, &table, &name), rule_drops_dnat_traffic)?;
+        if decisions.first().copied().unwrap_or(drops) {
+            found.push(format!("{family} {table} {name}"));
         }
     }
     Ok(found)
 }
 
-/// Returns the chains of the input hook that may drop a family's packets, as `family table chain`. The proxies' own rules do not count.
-pub(super) fn filtering_input_chains(family: Family) -> Result<Vec<String>, SocketError> {
-    let (mut socket, mut found) = (Socket::open(Subsystem::Netfilter)?, Vec::new());
-    for (word, number) in [(family_word(family), family_number(family)), ("inet", NFPROTO_INET)] {
-        for (table, base, mut drops) in base_chains(&mut socket, number, hook::INPUT)? {
-            if table.starts_with(TABLE) || table == DRAIN_TABLE {
-                continue;
-            }
-            let (mut pending, mut visited) = (vec![base.clone()], HashSet::new());
-            while !drops && let Some(target) = pending.pop() {
-                drops = matches!(target.as_str(), "DROP" | "REJECT");
-                if !is_kubernetes_chain(&target) && visited.insert(target.clone()) {
-                    pending.extend(dump(&mut socket, &rules_request(number, &table, &target), worst_target)?);
-                }
-            }
-            found.extend(drops.then(|| format!("{word} {table} {base}")));
-        }
-    }
-    Ok(found)
+/// Returns the chains of the input hook that a family's packets pass, except those of the proxies.
+pub(super) fn input_chains(family: Family) -> Result<Vec<BaseChain>, SocketError> {
+    let mut chains = base_chains(&[family], hook::INPUT)?;
+    chains.retain(|chain| !chain.table.starts_with(TABLE) && chain.table != DRAIN_TABLE);
+    Ok(chains)
 }
 
-/// The target of a rule. A verdict map counts as `DROP`, because its elements are not read.
-fn worst_target(body: &[u8]) -> Option<String> {
-    let last = items(find_attr(netfilter_attributes(body), RULE_EXPRESSIONS)?).last()?;
-    if text(last, EXPR_NAME) == Some("lookup") {
-        Some("DROP".to_owned())
-    } else {
-        Some(parse_jump("", body)?.target)
+/// The chains of a hook that the packets of these families pass.
+fn base_chains(families: &[Family], hook: u32) -> Result<Vec<BaseChain>, SocketError> {
+    let (mut socket, mut chains) = (Socket::open(Subsystem::Netfilter)?, Vec::new());
+    let families = families.iter().map(|family| (family_word(*family), family_number(*family)));
+    for (family, family_number) in families.chain([("inet", NFPROTO_INET)]) {
+        chains.extend(dump(&mut socket, &chains_request(family_number), |body| {
+            let attrs = netfilter_attributes(body);
+            let is_attached = number(find_attr(attrs, NFTA_CHAIN_HOOK)?, NFTA_HOOK_HOOKNUM)? == hook;
+            let (table, name) =
+                (text(attrs, TABLE_NAME)?.to_owned(), text(attrs, NFTA_CHAIN_NAME)?.to_owned());
+            is_attached.then(|| BaseChain {
+                number: family_number,
+                family,
+                table,
+                name,
+                drops: policy_drops(attrs),
+            })
+        })?);
     }
-}
-
-/// The chains of a hook, each as its table, its name, and whether its policy drops packets.
-fn base_chains(
-    socket: &mut Socket,
-    family: u8,
-    hook: u32,
-) -> Result<Vec<(String, String, bool)>, SocketError> {
-    dump(socket, &chains_request(family), |body| {
-        let attrs = netfilter_attributes(body);
-        let is_attached = number(find_attr(attrs, NFTA_CHAIN_HOOK)?, NFTA_HOOK_HOOKNUM)? == hook;
-        let (table, chain) = (text(attrs, TABLE_NAME)?, text(attrs, NFTA_CHAIN_NAME)?);
-        is_attached.then(|| (table.to_owned(), chain.to_owned(), policy_drops(attrs)))
-    })
+    Ok(chains)
 }
 
 /// True for a rule that drops every packet, false for `ct status dnat accept`, and `None` for any other rule.
@@ -237,7 +238,8 @@ fn read_jumps(
     table: &str,
     chain: &str,
 ) -> Result<Vec<Jump<u64>>, SocketError> {
-    dump(socket, &rules_request(family, table, chain), |body| parse_jump(chain, body))
+    let rules = dump(socket, &rules_request(family, table, chain), |body| Some(parse_jump(chain, body)))?;
+    Ok((1..).zip(rules).filter_map(|(number, jump)| Some(Jump { number, ..jump? })).collect())
 }
 
 /// Decodes the responses to a dump request. A transaction in any table interrupts the dump, which is then repeated.
@@ -255,35 +257,6 @@ fn dump<T>(
     Err(SocketError::Disturbed)
 }
 
-/// The destinations for which the `nat` table checks node ports.
-pub(super) fn node_port_destinations(family: Family) -> Result<Vec<Destination>, SocketError> {
-    Socket::open(Subsystem::Netfilter)?.collect(
-        &rules_request(family_number(family), "nat", "KUBE-SERVICES"),
-        |body| {
-            parse_destination(body)
-                .filter(|_| parse_jump("", body).is_some_and(|jump| jump.target == "KUBE-NODEPORTS"))
-        },
-    )
-}
-
-fn parse_destination(body: &[u8]) -> Option<Destination> {
-    let expressions = find_attr(netfilter_attributes(body), RULE_EXPRESSIONS)?;
-    let (mut compared, mut any_local) = (None, false);
-    for expression in items(expressions) {
-        let data = find_attr(expression, EXPR_DATA)?;
-        match text(expression, EXPR_NAME)? {
-            "cmp" => compared = find_attr(find_attr(data, NFTA_CMP_DATA)?, DATA_VALUE),
-            "match" => any_local |= text(data, NFTA_MATCH_NAME) == Some("addrtype"),
-            _ => {}
-        }
-    }
-    if any_local {
-        // The only comparison in such a rule excludes loopback.
-        return Some(Destination::AnyLocal { loopback: compared.is_none() });
-    }
-    address_of(compared?).map(Destination::Address)
-}
-
 fn parse_jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
     let attrs = netfilter_attributes(body);
     let id = u64::from_be_bytes(fixed(attrs, NFTA_RULE_HANDLE)?);
@@ -293,6 +266,7 @@ fn parse_jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
     let target = match text(last, EXPR_NAME)? {
         "target" => text(data, NFTA_TARGET_NAME)?,
         "reject" => "REJECT",
+        "lookup" => VERDICT_MAP,
         "immediate" => {
             let verdict = find_attr(find_attr(data, NFTA_IMMEDIATE_DATA)?, DATA_VERDICT)?;
             match number(verdict, VERDICT_CODE)?.cast_signed() {
@@ -306,26 +280,15 @@ fn parse_jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
     let conditions = || items(expressions).filter(|expression| is_condition(expression));
     // For `-i +`, which firewalld uses, iptables loads the interface but compares it with nothing.
     let is_unconditional = conditions().all(|expression| text(expression, EXPR_NAME) == Some("meta"));
-    let tcp_port = items(expressions).find_map(parse_tcp_port);
     Some(Jump {
         chain: chain.to_owned(),
         target: target.to_owned(),
         is_unconditional,
         is_general: conditions().all(is_general_condition),
-        tcp_port,
+        matches: Match::of_expressions(expressions),
         number: 0,
         id,
     })
-}
-
-/// Returns the destination port of iptables' match `tcp`, if it matches only one.
-fn parse_tcp_port(expression: &[u8]) -> Option<u16> {
-    let data = find_attr(expression, EXPR_DATA)?;
-    if text(expression, EXPR_NAME)? != "match" || text(data, NFTA_MATCH_NAME)? != "tcp" {
-        return None;
-    }
-    let (first, last) = find_attr(data, NFTA_MATCH_INFO)?.get(4..8)?.split_first_chunk()?;
-    (first == last).then_some(u16::from_ne_bytes(*first))
 }
 
 fn is_condition(expression: &[u8]) -> bool {

@@ -1,10 +1,8 @@
-//! Decides what to remove from one iptables table, whether the table acts as a firewall, and where its rules serve node ports. No I/O.
+//! Decides what to remove from one iptables table, and whether the table acts as a firewall. No I/O.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    net::{IpAddr, Ipv4Addr},
-};
+use std::collections::{BTreeMap, HashSet};
 
+use super::matches::Match;
 use crate::iptables::{self, is_built_in, is_proxy_chain};
 
 pub(super) const KUBE_FORWARD: &str = "KUBE-FORWARD";
@@ -13,7 +11,7 @@ pub(super) const KUBE_MARK_MASQ: &str = "KUBE-MARK-MASQ";
 /// This chain of ufw ends with `DROP`, but first returns every packet that is addressed to the node.
 const UFW_NOT_LOCAL: &str = "ufw-not-local";
 /// The targets that cannot ban a client.
-const HARMLESS_TARGETS: [&str; 4] = ["ACCEPT", "LOG", "NFLOG", "RETURN"];
+pub(super) const HARMLESS_TARGETS: [&str; 4] = ["ACCEPT", "LOG", "NFLOG", "RETURN"];
 /// The options of iptables that select neither an address nor a port.
 const GENERAL_OPTIONS: [&str; 9] =
     ["-m", "-p", "-i", "--comment", "--state", "--ctstate", "--tcp-flags", "--limit", "--limit-burst"];
@@ -24,16 +22,16 @@ pub(super) fn is_kubernetes_chain(chain: &str) -> bool {
 }
 
 /// A rule that has a target; `id` identifies it for deletion.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Jump<Id> {
     pub(super) chain: String,
     pub(super) target: String,
     pub(super) is_unconditional: bool,
     /// Whether the rule's conditions select neither an address nor a port, so that the rule cannot be a ban.
     pub(super) is_general: bool,
-    /// The TCP destination port, if the rule matches only one.
-    pub(super) tcp_port: Option<u16>,
-    /// The rule's position in its chain, counted from 1. It is zero for a rule that was read over netlink.
+    /// The matches that can exclude a Service.
+    pub(super) matches: Vec<Match>,
+    /// The rule's position in its chain, counted from 1.
     pub(super) number: usize,
     pub(super) id: Id,
 }
@@ -79,23 +77,17 @@ impl Inventory<String> {
 
 impl Jump<String> {
     fn parse(chain: &str, number: usize, rule: String) -> Option<Self> {
-        // A comment with spaces is in quotes.
-        let unquoted = rule.split('"').step_by(2).collect::<Vec<_>>().join("text");
         let matches: Vec<&str> =
-            unquoted.split(' ').take_while(|word| !matches!(*word, "-j" | "-g")).collect();
-        let is_unconditional = matches!(matches[..], [] | ["-m", "comment", "--comment", _]);
+            iptables::words(&rule).take_while(|word| !matches!(*word, "-j" | "-g")).collect();
+        let is_unconditional = matches!(matches[..], [] | ["-m", "comment", "--comment"]);
         let is_general = matches.iter().all(|word| !word.starts_with('-') || GENERAL_OPTIONS.contains(word));
         let target = iptables::target(&rule)?.to_owned();
-        let tcp_port = matches.windows(3).find_map(|words| match words {
-            ["tcp", "--dport", port] => port.parse().ok(),
-            _ => None,
-        });
         Some(Self {
             chain: chain.to_owned(),
             target,
             is_unconditional,
             is_general,
-            tcp_port,
+            matches: Match::of_words(&matches),
             number,
             id: rule,
         })
@@ -121,14 +113,6 @@ impl<Id> Inventory<Id> {
         matches!(chain, "DROP" | "REJECT")
             || self.chains_with_drop_policy.iter().any(|name| name == chain)
             || self.rules_of(chain).any(|jump| self.drops_all(jump))
-    }
-
-    /// Whether a chain, or a chain of the firewall that it leads to, drops any packet.
-    pub(super) fn may_drop(&self, chain: &str) -> bool {
-        self.drops(chain)
-            || self
-                .rules_of(chain)
-                .any(|jump| !is_kubernetes_chain(&jump.target) && self.may_drop(&jump.target))
     }
 
     /// Whether a rule drops the packets that reach it, or sends them all to a chain that drops packets by default.
@@ -205,23 +189,6 @@ impl<Id> Inventory<Id> {
     }
 }
 
-/// The destination addresses that a jump to `KUBE-NODEPORTS` matches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Destination {
-    AnyLocal { loopback: bool },
-    Address(IpAddr),
-}
-
-impl Destination {
-    pub(super) fn covers(self, ip: IpAddr) -> bool {
-        match (self, ip) {
-            (Self::Address(address), _) => address == ip,
-            (Self::AnyLocal { loopback }, IpAddr::V4(ip)) => loopback || ip != Ipv4Addr::LOCALHOST,
-            (Self::AnyLocal { .. }, IpAddr::V6(ip)) => !ip.is_loopback() && !ip.is_unicast_link_local(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,23 +202,14 @@ mod tests {
     )]
     #[case::nested("-A FORWARD -j zone\n-A zone -j LOG\n-A zone -j DROP", true)]
     #[case::comment("-A FORWARD -m comment --comment \"all the rest\" -j DROP", true)]
+    #[case::quote_in_a_comment(r#"-A FORWARD -m comment --comment "a\" -j ACCEPT" -j DROP"#, true)]
+    #[case::option_as_a_comment("-A FORWARD -m comment --comment -j -j DROP", true)]
     #[case::ban("-A FORWARD -s 192.0.2.2/32 -m comment --comment ban -j DROP", false)]
     #[case::ufw("-A FORWARD -j ufw-not-local\n-A ufw-not-local -j DROP", false)]
     #[case::one_interface("-A FORWARD -i cali+ -j pods\n-A pods -j DROP", false)]
     fn drops_detects_a_chain_that_drops_packets_by_default(#[case] rules: &str, #[case] drops: bool) {
         let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
         assert_eq!(filter.drops("FORWARD"), drops);
-    }
-
-    #[rstest::rstest]
-    #[case::only_forwarding(":FORWARD DROP [0:0]\n-A INPUT -i lo -j ACCEPT", false)]
-    #[case::kubelet("-A INPUT -j KUBE-FIREWALL\n-A KUBE-FIREWALL -d 127.0.0.0/8 -j DROP", false)]
-    #[case::kube_proxy("-A INPUT -j KUBE-IPVS-FILTER\n-A KUBE-IPVS-FILTER -d 10.96.0.1 -j REJECT", false)]
-    #[case::policy(":INPUT DROP [0:0]", true)]
-    #[case::nested_ban("-A INPUT -i eth0 -j zone\n-A zone -s 192.0.2.2/32 -j REJECT", true)]
-    fn may_drop_finds_every_rule_of_a_firewall(#[case] rules: &str, #[case] drops: bool) {
-        let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
-        assert_eq!(filter.may_drop("INPUT"), drops);
     }
 
     #[rstest::rstest]

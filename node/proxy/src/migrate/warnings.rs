@@ -5,7 +5,7 @@ use std::{net::IpAddr, path::Path};
 use service_api::address::Family;
 
 use super::{
-    firewall::{FilterTable, read_legacy},
+    firewall::{has_legacy_chain, read_legacy},
     has_nftables,
     ipvs::{self, DrainSettings, has_ipvs_interface},
     netlink,
@@ -14,12 +14,13 @@ use super::{
 use crate::{
     addresses,
     config::{Backend, LocalTraffic, Mode},
-    iptables::Tool,
+    iptables::{IptablesVariant, Tool},
     sync::PlanInputs,
     sysctl::Sysctls,
     track::ServiceInfo,
 };
 
+const CALICO_CHAIN: &str = "cali-FORWARD";
 const WARNING_PERSISTS: &str = "this warning stays even after you have made the change";
 
 /// The settings and the state of the proxy that replaces kube-proxy.
@@ -30,9 +31,8 @@ pub(crate) struct Replacement<'a> {
     pub(crate) backend: Backend,
     pub(crate) sysctls: &'a Sysctls,
     pub(crate) drain: &'a DrainSettings,
-    pub(crate) writes_forward_chain: bool,
+    pub(crate) iptables: IptablesVariant,
     pub(crate) opens_health_ports: bool,
-    pub(crate) defaults_to_nftables: bool,
 }
 
 impl Replacement<'_> {
@@ -49,6 +49,15 @@ impl Replacement<'_> {
             }
             if let Ok(Some(nat)) = read_legacy(family, "nat").await {
                 warnings.extend(nat_warnings(Tool::legacy(family), &nat));
+            }
+            if netlink::has_chain(family, "filter", CALICO_CHAIN)
+                || matches!(has_legacy_chain(family, "filter", CALICO_CHAIN).await, Ok(true))
+            {
+                warnings.push(format!(
+                    "Calico has chains in iptables, but Calico's data plane Auto changes to nftables when it finds this proxy's table \
+                     kube-proxy; to keep iptables, set nftablesMode to Disabled in the FelixConfiguration before the takeover, or use \
+                     --backend=iptables; {WARNING_PERSISTS}"
+                ));
             }
         }
         warnings
@@ -167,11 +176,11 @@ impl Replacement<'_> {
             let (tool, legacy) = (Tool::system(family).name(), Tool::legacy(family).name());
             let read = |chain| netlink::read_filter_chain(family, chain).unwrap_or_default();
             warnings.extend(self.forwarding_warning(tool, &read("FORWARD")));
-            warnings.extend(self.health_check_warning(family, false, &read("INPUT")).await);
+            warnings.extend(self.health_check_warning(family, false, &read("INPUT")));
             match read_legacy(family, "filter").await.map(Option::unwrap_or_default) {
                 Ok(filter) => {
                     warnings.extend(self.forwarding_warning(legacy, &filter));
-                    warnings.extend(self.health_check_warning(family, true, &filter).await);
+                    warnings.extend(self.health_check_warning(family, true, &filter));
                 }
                 Err(error) => warnings.push(format!(
                     "cannot check the firewall in legacy iptables ({error}). kube-proxy's rules in that firewall last only until a \
@@ -186,7 +195,7 @@ impl Replacement<'_> {
     fn forwarding_warning<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
         let consequence = if has_ipvs_interface() {
             "IPVS traffic bypasses FORWARD, but this proxy's traffic must pass it, so Services can fail after the takeover"
-        } else if self.writes_forward_chain || self.backend == Backend::Iptables {
+        } else if self.inputs.cluster.mode() != Mode::Nftables || self.backend == Backend::Iptables {
             return None;
         } else {
             "mode nftables does not write KUBE-FORWARD, so node ports can fail, at the latest after a reboot"
@@ -198,7 +207,7 @@ impl Replacement<'_> {
     }
 
     /// Warns if `INPUT` drops packets in one variant of iptables, and this proxy does not open the health check node ports there.
-    async fn health_check_warning<Id: Sync>(
+    fn health_check_warning<Id>(
         self,
         family: Family,
         is_legacy: bool,
@@ -211,7 +220,7 @@ impl Replacement<'_> {
         }
         let is_open = self.opens_health_ports
             && !filter.drops_before("INPUT", KUBE_NODEPORTS)
-            && FilterTable::of(family).await.is_legacy == is_legacy;
+            && self.iptables.is_legacy == is_legacy;
         let tool = if is_legacy { Tool::legacy(family) } else { Tool::system(family) }.name();
         (!is_open).then_some(format!(
             "the INPUT chain of {tool} drops packets by default, and this proxy does not open health check node ports, such as \

@@ -6,7 +6,7 @@ use rstest::rstest;
 use serde_json::json;
 use service_proxy::{
     config::{LocalTraffic, NodePortAddresses},
-    iptables::IptablesSyncer,
+    iptables::{IptablesSyncer, IptablesVariant},
     sync::Report,
 };
 
@@ -30,7 +30,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 impl<'a> Iptables<'a> {
     /// Starts the back end and writes the rules for the test cluster `fixture`.
     pub(crate) fn start(namespace: &'a Namespace, fixture: &Fixture) -> Self {
-        let syncer = namespace.enter(|| block_on(IptablesSyncer::open(&BOTH_FAMILIES)).unwrap());
+        let syncer = namespace
+            .enter(|| block_on(IptablesSyncer::open(&BOTH_FAMILIES, IptablesVariant::default())).unwrap());
         let mut started = Self { namespace, syncer };
         started.resync(fixture);
         started

@@ -392,6 +392,10 @@ async fn a_firewall_in_the_input_hook_fails_a_takeover_check() {
     sh("iptables -P FORWARD DROP; iptables -N KUBE-FIREWALL; iptables -A INPUT -j KUBE-FIREWALL; iptables -A INPUT -i lo -j ACCEPT
         iptables -A KUBE-FIREWALL ! -s 127.0.0.0/8 -d 127.0.0.0/8 -j DROP");
     let _upstream = start_kube_proxy(&node).await;
+    sh(
+        "iptables -A INPUT -p 4 -j DROP; iptables -A INPUT -p tcp --dport 22 -j DROP; iptables -A INPUT -i cali+ -j DROP",
+    );
+    assert_new_connections_work();
     assert_eq!(failed_checks(&node).await, [""; 0]);
     for name in ["iptables-legacy-save", "iptables-legacy-restore"] {
         std::os::unix::fs::symlink("/sbin/xtables-legacy-multi", node.dir.path().join(name)).unwrap();
@@ -423,7 +427,24 @@ async fn a_firewall_in_the_input_hook_fails_a_takeover_check() {
     until("the check passes", || get("127.0.0.1:10300/startupz").ends_with("200")).await;
 }
 
-/// The guest has no programs with the names of legacy iptables, like the image.
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn a_blocked_node_port_stays_blocked_while_kube_proxy_restarts() {
+    let node = start_node().await;
+    sh("iptables -A INPUT -p tcp --dport 30078 -j REJECT");
+    let upstream = start_kube_proxy(&node).await;
+    let mut ours = node.spawn(BINARY, "proxy");
+    until_logged(&mut ours, "192.0.2.1:30078/tcp of default/other").await;
+    upstream.terminate().await.unwrap();
+    until_logged(&mut ours, "kube-proxy has stopped while a takeover check failed").await;
+    assert_new_connections_work();
+    assert_eq!(request("outside", Tcp, "192.0.2.1:30078"), Err(ConnectionRefused));
+    let _upstream = start_kube_proxy(&node).await;
+    assert_new_connections_work();
+    assert!(!ours.output().contains("taking over"), "{}", ours.output());
+}
+
+/// The guest has no programs with the names of legacy iptables.
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
 async fn an_unreadable_firewall_is_named_and_the_rules_of_the_drain_load() {

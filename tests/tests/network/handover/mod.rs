@@ -2,6 +2,7 @@
 
 mod checks;
 mod faults;
+mod ipvs_firewall;
 mod matrix;
 mod upgrade;
 

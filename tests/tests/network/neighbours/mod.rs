@@ -48,6 +48,7 @@ const NAT_BAN: Program = Program {
     ..program("start_nat_ban", (Probe::HostPort, "node sees 192.0.2.2"))
 };
 const CALICO: Program = program("start_calico", (Probe::NodePort, BLOCKED));
+const CALICO_WARNING: &str = "Calico's data plane Auto";
 const DOCKER: Program =
     Program { drops_forwarded: true, ..program("start_docker", (Probe::LoadBalancer, BLOCKED)) };
 const TAILSCALE: Program = program("start_tailscale", (Probe::NodePort, "endpoint sees 10.244.1.1"));
@@ -115,6 +116,7 @@ fn assert_no_needless_warning(log: &str, program: Program, mode: Mode) {
     assert_eq!(log.contains(FORWARD), program.drops_forwarded && mode == Mode::Nftables, "{log}");
     let mut expected = vec![crate::node::WAITING, FORWARD];
     expected.extend((mode == Mode::Nftables && program.start == UFW.start).then_some(health_ports::CLOSED));
+    expected.extend((program.start == CALICO.start).then_some(CALICO_WARNING));
     expected.extend(program.difference.map(|(_, warning)| warning));
     for line in log.lines().filter(|line| line.contains("WARN")) {
         assert!(expected.iter().any(|warning| line.contains(warning)), "{line}");

@@ -1,8 +1,10 @@
 //! Tests the proxy's warnings about firewalls and network plugins in cases that the parent module does not cover: the proxy uses another
 //! mode than kube-proxy, the iptables tools are missing, or the node changes after the proxy has started.
 
+use rstest::rstest;
 use service_tests::cli::user::has;
 
+use super::CALICO_WARNING;
 use crate::node::{BINARY, NODE_PORT, Node, WAITING, from_client, sh, until, until_logged, until_status};
 
 const CLUSTER_CIDR_CONFIG: &str = "clusterCIDR: 10.244.0.0/16";
@@ -40,7 +42,7 @@ async fn unsupported_setups_are_reported_while_kube_proxy_serves() {
     let remedy = "iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT";
     sh("iptables -P FORWARD DROP
         iptables -t nat -N CNI-DN-1; iptables -t nat -A CNI-DN-1 -j KUBE-MARK-MASQ; iptables-legacy -N own");
-    // Simulate the container image, which contains no iptables tools.
+    // This proxy has no iptables programs.
     let proxy = format!(
         "PATH=/nonexistent {BINARY} proxy --proxy-mode=nftables --probe-bind-address=127.0.0.1:10300"
     );
@@ -95,4 +97,26 @@ async fn an_nftables_firewall_that_ipvs_bypasses_is_reported() {
     for (name, _, is_reported) in chains {
         assert_eq!(log.contains(&format!("inet own {name}")), is_reported, "{name}: {log}");
     }
+}
+
+#[rstest]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn the_iptables_chains_of_calico_are_reported_before_the_takeover(
+    #[values("nft", "legacy")] variant: &str,
+) {
+    let node = Node::start().await;
+    node.use_iptables(variant);
+    let _upstream = node.start_kube_proxy().await;
+    let warns = async |flags: &str| {
+        let (status, log) = node.spawn(BINARY, &format!("proxy --preflight {flags}")).ended().await.unwrap();
+        assert!(status.success(), "{log}");
+        log.contains(CALICO_WARNING)
+    };
+    assert!(!warns("").await);
+    sh(&format!("iptables-{variant} -N cali-FORWARD; iptables-{variant} -I FORWARD -j cali-FORWARD"));
+    assert!(warns("").await);
+    // Neither of these creates the table `kube-proxy`.
+    assert!(!warns("--backend=iptables").await && !warns("--service-proxy-name=edge").await);
+    until_logged(&mut node.spawn(BINARY, "proxy"), CALICO_WARNING).await;
 }

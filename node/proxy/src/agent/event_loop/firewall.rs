@@ -64,7 +64,7 @@ fn health_ports_of(service: &ServiceInfo) -> Option<Vec<(Family, u16)>> {
 impl Agent {
     pub(super) fn maintains_firewall(&self) -> bool {
         self.settings.proxy_name.is_none()
-            && self.settings.forward_chain
+            && self.settings.joins_iptables()
             && self.settings.backend == Backend::Nftables
     }
 
@@ -96,7 +96,7 @@ impl Agent {
         // A family that could not be synced keeps the previous proxy's rules unchanged.
         for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
         {
-            let table = FilterTable::of(family).await;
+            let table = FilterTable::new(family, self.settings.iptables);
             let drops_invalid = drops_invalid && !table.may_be_the_wrong_variant().await;
             let forward = FilterChain::Forward { mark, drops_invalid };
             for (chain, is_upgrade) in [
@@ -142,7 +142,9 @@ impl Agent {
         }
         for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
         {
-            if let Err(error) = FilterTable::of(family).await.pass_invalid_packets(self.rules.mark).await {
+            if let Err(error) =
+                FilterTable::new(family, self.settings.iptables).pass_invalid_packets(self.rules.mark).await
+            {
                 tracing::warn!(%family, %error, "cannot update KUBE-FORWARD, which may still drop invalid packets");
             }
         }
@@ -161,7 +163,7 @@ impl Agent {
             return;
         }
         for &family in &self.settings.families {
-            if let Err(error) = FilterTable::of(family).await.close_health_ports().await {
+            if let Err(error) = FilterTable::new(family, self.settings.iptables).close_health_ports().await {
                 tracing::warn!(%family, %error, "cannot empty KUBE-NODEPORTS; flush that chain of the table filter");
             }
         }

@@ -37,7 +37,7 @@ use crate::{
     config::{NodePortAddresses, NodeView, RuleSettings},
     conntrack::{Cleaner, FrontendAddress, UdpServices},
     endpoint::ServiceKey,
-    handover::{EXIT_LIMIT, Handover, Role, Search},
+    handover::{EXIT_LIMIT, Handover, Role},
     health::{DesiredPort, Health, HealthPorts},
     metrics::Metrics,
     migrate::{self, Drain},
@@ -113,13 +113,7 @@ impl Agent {
             cluster: settings.empty_cluster(),
             node: NodeView::default(),
             rules: settings.rules.clone(),
-            handover: Handover::new(
-                settings.proxy_name.clone(),
-                &settings.families,
-                settings.backend,
-                Search::new(settings.health, settings.metrics),
-                runtime.clone(),
-            ),
+            handover: Handover::new(&settings, runtime.clone()),
             role: Role::Starting,
             takeover: Takeover::Unchecked,
             listeners,
@@ -455,10 +449,10 @@ impl Agent {
         if families.is_empty() || !is_replaced || self.handover.role() != Role::Serving {
             return;
         }
-        let backend = Some(self.settings.backend);
+        let (iptables, backend) = (self.settings.iptables, Some(self.settings.backend));
         let result = match &self.settings.proxy_name {
-            None => migrate::remove_rules(&families, backend, self.maintains_firewall()).await,
-            Some(name) => migrate::remove_named_rules(&families, name, backend).await,
+            None => migrate::remove_rules(&families, iptables, backend, self.maintains_firewall()).await,
+            Some(name) => migrate::remove_named_rules(&families, iptables, name, backend).await,
         };
         match result {
             Ok(()) => self.families_to_migrate.retain(|family| !families.contains(family)),

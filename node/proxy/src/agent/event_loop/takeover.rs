@@ -14,7 +14,7 @@ use crate::{
 pub(super) enum Takeover {
     Unchecked,
     /// The kernel does not support the rules, the Node is unusable, or a takeover check fails. Each resync checks this again. The proxy still
-    /// takes over if the other proxy stops.
+    /// takes over if the other proxy stops, unless a failed check holds it back.
     Impossible,
     Possible,
     /// The kernel rejects this proxy's rules for some Services. The previous proxy's rules may still serve those Services, so they are
@@ -30,10 +30,9 @@ impl Agent {
         let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
         let unsupported = self.dataplane.check_support(inputs).await.err().map(|error| error.to_string());
         let obstacles: Vec<String> = unsupported.into_iter().chain(self.failed_checks().await).collect();
+        let advice = if self.handover.is_holding_back() { "" } else { ", so do not stop the other proxy" };
         for obstacle in &obstacles {
-            self.reporter.warn_once(format!(
-                "this proxy cannot take over, so do not stop the other proxy: {obstacle}"
-            ));
+            self.reporter.warn_once(format!("this proxy cannot take over{advice}: {obstacle}"));
         }
         if !obstacles.is_empty() || self.node_readiness_problem().is_some() {
             self.takeover = Takeover::Impossible;
@@ -44,9 +43,9 @@ impl Agent {
                      runs --init-only, as the chart's does by default, add them to /etc/sysctl.d"
                 );
             }
-            self.health.set_started(true);
             self.takeover = Takeover::Possible;
         }
+        self.health.set_started(self.takeover == Takeover::Possible);
         self.health.set_obstacle((!obstacles.is_empty()).then(|| obstacles.join("\n")));
         self.log_kernel_warnings();
     }
@@ -54,10 +53,9 @@ impl Agent {
     /// Schedules another [`Self::check_takeover`] if the last one failed, or if a firewall, a route or a Service that has appeared since
     /// then fails a takeover check.
     pub(super) async fn recheck_takeover(&mut self) {
-        if self.takeover == Takeover::Possible && !self.failed_checks().await.is_empty() {
-            self.health.set_started(false);
-            self.takeover = Takeover::Unchecked;
-        } else if self.takeover == Takeover::Impossible {
+        if (self.takeover == Takeover::Possible && !self.failed_checks().await.is_empty())
+            || (self.takeover == Takeover::Impossible && !self.handover.awaits_kube_proxy())
+        {
             self.takeover = Takeover::Unchecked;
         }
     }
@@ -70,6 +68,7 @@ impl Agent {
         for warning in ignored {
             self.reporter.warn_once(warning);
         }
+        self.handover.record_checks(!failed.is_empty());
         failed
     }
 

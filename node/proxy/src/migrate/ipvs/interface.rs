@@ -19,16 +19,16 @@ pub(crate) fn has_ipvs_interface() -> bool {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Interface {
+pub(crate) struct Interface {
     index: Option<u32>,
     /// The addresses that are local only because of this interface.
     pub(super) service_ips: BTreeSet<IpAddr>,
     /// The addresses of the other interfaces.
-    pub(super) node_ips: BTreeSet<IpAddr>,
+    pub(crate) node_ips: BTreeSet<IpAddr>,
 }
 
 impl Interface {
-    pub(super) fn read() -> Result<Self, SocketError> {
+    pub(crate) fn read() -> Result<Self, SocketError> {
         let mut found = Self { index: addresses::interface_index(NAME)?, ..Self::default() };
         for (index, ip) in addresses::by_interface()? {
             let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());

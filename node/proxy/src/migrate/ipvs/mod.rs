@@ -29,8 +29,7 @@ use service_netlink::socket::SocketError;
 use super::{has_nftables, netlink::has_chain};
 use crate::{addresses, names::IPVS_CANARY, nft::run::RunError, sync::PlanInputs};
 use guard::Guard;
-use interface::Interface;
-pub(crate) use interface::has_ipvs_interface;
+pub(crate) use interface::{Interface, has_ipvs_interface};
 use plan::{Change, Frontend, Services, VirtualServer};
 use servers::Ipvs;
 
