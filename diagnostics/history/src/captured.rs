@@ -3,10 +3,13 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use service_controller::report::format::{
+    MISSING_ENDPOINTS, SLICES_CURRENT, STALE_ENDPOINTS, ServiceState, Verdict,
+};
 use tracing::Level;
 
 use crate::logs::Line;
-use crate::timeline::{LogLine, Millis};
+use crate::timeline::{EARLIER_LINES_DROPPED, LogLine, Millis};
 
 /// A log line that its process has kept in memory.
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,6 +32,27 @@ impl CapturedLine {
     #[must_use]
     pub fn new(at: Millis, level: &str, fields: Map<String, Value>) -> Self {
         Self { number: 0, at, level: level.to_owned(), fields, hides: Vec::new() }
+    }
+
+    /// Whether the line shows that its Service is in an outage, or `None` if it says nothing about that. Shadow mode's comparisons count as
+    /// an outage, because they can begin one or change its cause.
+    #[must_use]
+    pub fn is_in_outage(&self) -> Option<bool> {
+        let text = |name| self.fields.get(name).and_then(Value::as_str);
+        let state = text("state").map(|state| Verdict::parse(state).state);
+        let is_comparison =
+            matches!(text("message"), Some(STALE_ENDPOINTS | MISSING_ENDPOINTS | SLICES_CURRENT));
+        is_comparison
+            .then_some(true)
+            .or(state.map(|state| !state.is_ordinary() && state != ServiceState::Deleted))
+    }
+
+    /// Replaces the line with one that tells readers that it, and the earlier lines of its outage, were dropped.
+    #[must_use]
+    pub fn into_marker(mut self) -> Self {
+        self.fields.retain(|name, _| matches!(name.as_str(), "controller" | "namespace" | "service"));
+        self.fields.insert("message".to_owned(), EARLIER_LINES_DROPPED.into());
+        self
     }
 
     /// Converts the line to the form of a line from a file.

@@ -2,6 +2,9 @@
 
 use crate::timeline::{Class, OutageList, OutageRow, TOGETHER};
 
+/// The number of rows beyond which a list is grouped.
+pub const MAX_ROWS: usize = 20;
+
 /// What did not fit into a list.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Omitted {
@@ -12,13 +15,20 @@ pub struct Omitted {
 }
 
 impl OutageList {
-    /// Keeps `max_rows` rows. If there are more, Services that lost their pods together share a row, and open rows get up to half of the
-    /// places before the others are filled in order.
+    /// If there are more than `max_rows` rows, gives one row to the Services that lost their pods together.
+    pub fn group(&mut self, max_rows: usize) {
+        if self.rows.len() > max_rows {
+            self.rows.dedup_by(merge_lost_pods);
+        }
+    }
+
+    /// Keeps `max_rows` rows. If there are more, they are grouped, and open rows get up to half of the places before the others are filled
+    /// in order.
     pub fn fit(&mut self, max_rows: usize) -> Omitted {
+        self.group(max_rows);
         if self.rows.len() <= max_rows {
             return Omitted::default();
         }
-        self.rows.dedup_by(merge_lost_pods);
         let mut positions: Vec<usize> = (0..self.rows.len()).collect();
         let open = positions.extract_if(.., |position| self.rows[*position].is_open).take(max_rows / 2);
         let open: Vec<usize> = open.collect();

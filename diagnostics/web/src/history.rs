@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use service_controller::report::format::WITHOUT_NODES;
 use service_history::captured::CapturedLine;
+use service_history::fit::MAX_ROWS as MAX_UNGROUPED_ROWS;
 use service_history::timeline::{
     Builder, Class, Millis, OutageList, OutageLog, OutageSummary, Period, Timeline,
 };
@@ -68,7 +69,7 @@ pub(crate) fn of_service(
     let timeline = whole.map(|whole| zoom(whole).grouped(MAX_ROWS));
     let is_zoomed = timeline.as_ref().map(period) != whole_period;
 
-    let leader = other_leader(&lines);
+    let leader = lines.iter().fold(None, other_leader);
     let hidden: BTreeSet<u64> = lines.iter().flat_map(|line| &line.hides).copied().collect();
     let is_shown =
         |line: &CapturedLine| line.fields.contains_key("service") && !hidden.contains(&line.number);
@@ -93,14 +94,17 @@ pub(crate) struct Outages {
     /// Whether shadow mode has started without access to Nodes.
     lacks_nodes: bool,
     dropped_before: Option<Millis>,
+    /// The replica that leads, if this process is on standby.
+    leader: Option<String>,
 }
 
 /// Lists the outages of all Services. Those that are still down come first.
 pub(crate) fn outages(excerpt: &Excerpt, has_all_rows: bool, now: Millis) -> Outages {
     let mut log = OutageLog::with_suspicions();
     let mut summary = OutageSummary::default();
-    let mut lacks_nodes = false;
+    let (mut lacks_nodes, mut leader) = (false, None);
     for line in excerpt.decoded() {
+        leader = other_leader(leader, &line);
         lacks_nodes |= line.fields.contains_key(WITHOUT_NODES);
         for outage in line.read(|line| log.push(line)) {
             summary.add(&outage);
@@ -114,6 +118,7 @@ pub(crate) fn outages(excerpt: &Excerpt, has_all_rows: bool, now: Millis) -> Out
         summary.set_log_start(period.start);
     }
     let mut list = summary.finish();
+    list.group(MAX_UNGROUPED_ROWS);
     list.rows.sort_by_key(|row| (!row.is_open, row.open_services.is_empty() || row.class == Class::Deleted));
     let omitted =
         list.rows.split_off(if has_all_rows { list.rows.len() } else { list.rows.len().min(OUTAGE_ROWS) });
@@ -127,24 +132,31 @@ pub(crate) fn outages(excerpt: &Excerpt, has_all_rows: bool, now: Millis) -> Out
         gaps: coverage.gaps,
         stopped_at,
         lacks_nodes,
+        leader,
         dropped_before: excerpt.dropped_before,
     }
 }
 
-/// Returns the leader if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it
+/// Returns the leader after `line`, if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it
 /// takes over.
-fn other_leader(lines: &[CapturedLine]) -> Option<String> {
-    let since_takeover = lines.iter().rev().take_while(|line| !line.fields.contains_key("identity"));
-    since_takeover.filter_map(|line| line.fields.get("leader")?.as_str()).map(str::to_owned).next()
+fn other_leader(before: Option<String>, line: &CapturedLine) -> Option<String> {
+    let named = line.fields.get("leader").and_then(|leader| leader.as_str()).map(str::to_owned);
+    named.or(before).filter(|_| !line.fields.contains_key("identity"))
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
     use serde_json::{Value, json};
-    use service_controller::report::format::{INTERRUPTED, WATCHING};
+    use service_controller::report::format::{
+        INTERRUPTED, NO_READY_ENDPOINT, STARTED, WATCHING, WROTE_SLICES,
+    };
+
+    use service_history::timeline::{Ending, Outage};
 
     use super::*;
     use crate::Reconciles;
+    use crate::reconciles::MAX_LINES;
 
     fn record(buffer: &Reconciles, at: Millis, fields: Value) {
         buffer.record(at, "INFO", serde_json::from_value(fields).unwrap());
@@ -184,7 +196,7 @@ mod tests {
     ) {
         let buffer = Reconciles::default();
         record(&buffer, 1000, allocation("web"));
-        for number in 0..crate::reconciles::MAX_LINES {
+        for number in 0..MAX_LINES {
             record(&buffer, 2000, allocation(&service(number)));
         }
         let history = history(&buffer);
@@ -192,6 +204,85 @@ mod tests {
             (history["timeline"]["start"].as_i64(), history["droppedBefore"].as_i64()),
             (start, dropped_before)
         );
+    }
+
+    /// Records the routine start of `demo/web`, and random outages of 100 s and 3 s. Returns the time of the last line.
+    fn record_outages(buffer: &Reconciles, seed: u64) -> Millis {
+        let (mut random, mut now, mut version) = (StdRng::seed_from_u64(seed), 1000, 0);
+        let controller = "endpointslice-controller";
+        record(buffer, now, json!({"controller": controller, "message": STARTED, "newest": 0}));
+        let mut log = |pause: Millis, mut fields: Value| {
+            let (before, is_write) = (version, fields.get("waiting").is_none());
+            (now, version) = (now + pause, version + u64::from(is_write));
+            let message = if is_write { WROTE_SLICES } else { NO_READY_ENDPOINT };
+            let newest = format!("{before}->{version}");
+            for (name, value) in [("controller", controller), ("namespace", "demo"), ("service", "web")] {
+                fields[name] = value.into();
+            }
+            (fields["message"], fields["newest"], fields["id"]) = (message.into(), newest.into(), "1".into());
+            record(buffer, now, fields);
+        };
+        let waiting = json!({"state": "down", "selected": 1, "waiting": "b (no address: ContainerCreating)"});
+        log(0, json!({"state": "down", "selected": 1, "event": "service-added"}));
+        log(1000, waiting.clone());
+        log(1000, json!({"state": "up", "was": "down", "was_ms": 2000}));
+        for is_last in [false, false, false, true] {
+            let (why, selected) =
+                if random.random() { ("terminating", 0) } else { ("not ready: OOMKilled", 1) };
+            let down = json!({"state": "down", "selected": selected});
+            log(
+                5000,
+                json!({"state": "down", "was": "up", "was_ms": 5000, "selected": selected, "left": format!("a ({why})"),
+                    "transitions": "a (ready -> not ready)"}),
+            );
+            let (writes, pause) =
+                (random.random_range(0..3) * 6, if random.random() { 99_000 } else { 2000 });
+            (0..writes).for_each(|_| log(1, down.clone()));
+            if !is_last || seed % 2 == 0 {
+                log(pause, waiting.clone());
+                log(1000, json!({"state": "up", "was": "down", "was_ms": writes + pause + 1000}));
+            }
+        }
+        now
+    }
+
+    /// The outages in the list, which the Service's page must show too.
+    fn listed(excerpt: &Excerpt, now: Millis) -> Vec<Outage> {
+        let (mut log, mut summary) = (OutageLog::default(), OutageSummary::default());
+        let mut found: Vec<_> = excerpt.decoded().flat_map(|line| line.read(|line| log.push(line))).collect();
+        found.extend(log.finish(Some(now)).0);
+        let listed: Vec<_> = found.into_iter().filter(|one| summary.add(one)).map(|one| one.outage).collect();
+        let page = of_service("demo", "web", excerpt, Window::default(), now).timeline;
+        let drawn = page.into_iter().flat_map(|page| page.outages);
+        assert_eq!(
+            Vec::from_iter(drawn.filter(|one| !one.is_routine || one.ending == Ending::Ongoing)),
+            listed
+        );
+        listed
+    }
+
+    #[rstest::rstest]
+    fn dropped_lines_make_the_history_shorter_but_not_different(#[values(0, 1, 2, 3, 4, 5, 6, 7)] seed: u64) {
+        let buffer = Reconciles::default();
+        let now = record_outages(&buffer, seed) + 1000;
+        let whole = listed(&buffer.all(), now);
+        let open = |outages: &[Outage]| outages.iter().filter(|one| one.ending == Ending::Ongoing).count();
+        assert_eq!((whole.len(), open(&whole)), (4, usize::from(seed % 2 == 1)));
+        // Near the end, each line about another Service drops one line of ours.
+        for number in 0..=MAX_LINES {
+            record(&buffer, now, allocation(&format!("other-{number}")));
+            if number < MAX_LINES - 100 {
+                continue;
+            }
+            let outages = listed(&buffer.excerpt("demo", "web"), now);
+            assert_eq!(open(&outages), open(&whole), "after {number} lines");
+            for outage in outages {
+                let truth = whole.iter().find(|truth| truth.end == outage.end);
+                let is_true = |truth: &Outage| [&*truth.reason, "unknown"].contains(&&*outage.reason);
+                assert!(truth.is_some_and(is_true), "after {number} lines, {outage:#?} is not in {whole:#?}");
+            }
+        }
+        assert_eq!(outages(&buffer.all(), true, now).list.rows.len(), open(&whole));
     }
 
     #[test]
@@ -227,6 +318,35 @@ mod tests {
         let history = of_service("demo", "web", &buffer.excerpt("demo", "web"), window, 900_000);
         let timeline = history.timeline.unwrap();
         assert_eq!((timeline.start, timeline.end, history.is_zoomed), (198_000, 230_000, true));
+    }
+
+    #[test]
+    fn the_latest_changes_include_the_whole_of_their_outage() {
+        let buffer = Reconciles::default();
+        for (at, state, was) in [(1000, "down", "up"), (104_000, "up", "down")] {
+            let fields = json!({"controller": "endpointslice-controller", "namespace": "demo", "service": "web",
+                "message": WROTE_SLICES, "state": state, "was": was});
+            record(&buffer, at, fields);
+        }
+        let window = Window { latest: true, ..Window::default() };
+        let history = of_service("demo", "web", &buffer.excerpt("demo", "web"), window, 900_000);
+        assert_eq!(history.timeline.unwrap().start, 1000);
+    }
+
+    #[test]
+    fn services_that_lose_their_pods_together_share_a_row() {
+        let buffer = Reconciles::default();
+        for number in 0..300 {
+            let fields = json!({"controller": "endpointslice-controller", "namespace": "demo", "service": format!("web-{number}"),
+                "message": WROTE_SLICES, "state": "down", "was": "up", "selected": 0, "left": "a (terminating)",
+                "transitions": "a (ready -> terminating)"});
+            record(&buffer, 1000 + 10 * number, fields);
+        }
+        let Outages { list, more, .. } = outages(&buffer.all(), false, 9000);
+        assert_eq!(
+            (Vec::from_iter(list.rows.iter().map(|row| row.services.len())), more),
+            (vec![201, 99], 0)
+        );
     }
 
     #[test]

@@ -3,6 +3,9 @@
 //! The module stores the latest lines with all their fields, and broadcasts new lines to subscribers. Half of the buffer holds the newest
 //! lines. The other half holds older lines, and drops those of the busiest Service first, so that it cannot erase the history of others.
 //! The lines that say when the controllers were running outlast all older lines, because a timeline without them would hide its gaps.
+//!
+//! The lines of an outage are kept in addition, until the line that ends it is dropped. So an open outage stays listed, and an ended one
+//! goes as a whole, because its last lines alone would suggest a wrong cause.
 
 use std::{
     cmp::Reverse,
@@ -22,6 +25,8 @@ use tokio::sync::broadcast;
 
 /// The number of lines that are kept.
 pub(crate) const MAX_LINES: usize = 2000;
+/// The number of additional lines for each Service that is in an outage.
+const MAX_OUTAGE_LINES: usize = 8;
 /// A string field with more bytes than this is truncated. The timeline needs complete lists of endpoints, and a list of twenty endpoints
 /// with the longest possible names fits into this size.
 const MAX_FIELD_BYTES: usize = 16_000;
@@ -46,7 +51,9 @@ struct Buffer {
 struct Entries {
     newest: VecDeque<Entry>,
     older: HashMap<Subject, OlderLines>,
-    /// The number of all lines.
+    /// For each Service whose last dropped state is an outage, the last lines of that outage.
+    outages: HashMap<Subject, VecDeque<Entry>>,
+    /// The number of lines in `newest` and `older`.
     count: usize,
     /// The time of the latest line whose Service lost all its older lines with it.
     forgotten_at: Option<i64>,
@@ -90,6 +97,29 @@ impl Entries {
                 self.forgotten_at = Some(dropped.at);
                 self.older.remove(&dropped.subject);
             }
+            self.keep_if_in_outage(dropped);
+        }
+    }
+
+    fn keep_if_in_outage(&mut self, entry: Entry) {
+        match (&entry.subject, entry.is_in_outage) {
+            // Without this line, an outage from before a gap would seem to continue.
+            (Subject::Process, _) => self.outages.retain(|_, lines| {
+                lines.retain(|line| line.number > entry.number);
+                !lines.is_empty()
+            }),
+            (Subject::Service(_), Some(false)) => drop(self.outages.remove(&entry.subject)),
+            (Subject::Service(_), Some(true)) => {
+                let lines = self.outages.entry(entry.subject.clone()).or_default();
+                lines.push_back(entry);
+                if lines.len() > MAX_OUTAGE_LINES {
+                    lines.pop_front();
+                    let first = serde_json::from_str(&lines[0].line).map(CapturedLine::into_marker);
+                    lines[0].line =
+                        first.and_then(|marker| serde_json::to_string(&marker)).unwrap_or_default().into();
+                }
+            }
+            _ => {}
         }
     }
 
@@ -107,7 +137,8 @@ impl Entries {
     }
 
     fn select(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Line> {
-        let all = self.older.values().flat_map(|lines| &lines.entries).chain(&self.newest);
+        let older = self.older.values().map(|lines| &lines.entries);
+        let all = self.outages.values().chain(older).flatten().chain(&self.newest);
         let mut wanted: Vec<&Entry> = all.filter(|entry| is_wanted(entry)).collect();
         wanted.sort_by_key(|entry| entry.number);
         wanted.into_iter().map(|entry| Arc::clone(&entry.line)).collect()
@@ -130,6 +161,7 @@ struct Entry {
     at: i64,
     subject: Subject,
     write: Option<LoggedWrite>,
+    is_in_outage: Option<bool>,
     line: Line,
 }
 
@@ -166,12 +198,13 @@ impl Reconciles {
         };
         let mut line = CapturedLine::new(at, level, fields);
         let write = line.read(LoggedWrite::of);
+        let is_in_outage = line.is_in_outage();
         let mut entries = self.0.entries.lock();
         let number = self.0.next_number.fetch_add(1, Relaxed);
         line.number = number;
         line.hides = write.as_ref().map_or_default(|write| entries.repeats(number, write));
         let line: Line = serde_json::to_string(&line).unwrap_or_default().into();
-        entries.push(Entry { number, at, subject, write, line: Arc::clone(&line) });
+        entries.push(Entry { number, at, subject, write, is_in_outage, line: Arc::clone(&line) });
         // Sending fails only if there are no subscribers.
         let _ = self.0.sender.send(line);
     }

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, path::Path};
 
 use jiff::Timestamp;
-use service_controller::report::format::LEADING;
+use service_controller::report::format::{LEADING, LINES_DROPPED};
 use service_history::logs::{Line, Selection};
 use tracing::Level;
 
@@ -17,6 +17,7 @@ enum ProcessEvent {
     /// A watch or the Lease fails, so changes are not published.
     Impaired,
     Recovered,
+    DroppedLines,
 }
 
 impl ProcessEvent {
@@ -27,6 +28,7 @@ impl ProcessEvent {
         }
         match (line.level, line.message.as_str()) {
             (Level::ERROR, _) => Some(Self::Failed),
+            (Level::WARN, LINES_DROPPED) => Some(Self::DroppedLines),
             (Level::WARN, _) if has(&["watch", "lease"]) => Some(Self::Impaired),
             (Level::INFO, _) if has(&["watch", "lease"]) && has(&["lasted"]) => Some(Self::Recovered),
             (Level::INFO, "caches are filled") => Some(Self::Started),

@@ -13,7 +13,7 @@ use service_api::names::dns_label;
 use service_client::terminal::printable;
 use service_controller::report::format;
 use service_findings::{check::OutageCause, words::counted};
-use service_history::fit::Omitted;
+use service_history::fit::{MAX_ROWS, Omitted};
 use service_history::logs::{Entry, ObjectNames};
 use service_history::timeline::{
     Class, Coverage, Ending, LogLine, Millis, OutageList, OutageLog, OutageRow, OutageSummary, Period,
@@ -30,8 +30,7 @@ use crate::{
     wrap::wrap,
 };
 
-/// The limits on the rows, on the names and the findings below a group, and on the characters of a finding. None applies with `-o wide`.
-const MAX_ROWS: usize = 20;
+/// The limits on the names and the findings below a group, and on the characters of a finding. None applies with `-o wide`.
 const MAX_NAMES: usize = 3;
 const MAX_FINDINGS: usize = 10;
 const MAX_FINDING_LENGTH: usize = 400;
@@ -290,7 +289,7 @@ impl Report {
     }
 
     pub(super) fn text(&self, paint: Paint) -> String {
-        let OutageList { routine, headline, rows, .. } = &self.list;
+        let OutageList { routine, possibly_routine, headline, rows, .. } = &self.list;
         let Omitted { rows: more, open_services: more_open, .. } = &self.omitted;
         let headline = headline.as_deref().unwrap_or(if self.is_filtered {
             "No outage in the log matches the flags."
@@ -309,8 +308,10 @@ impl Report {
             footer.push(BLIND_SPOT.to_owned());
         }
         let omitted = (*more > 0).then(|| format!("{}, which -o wide prints", counted(*more, "more row")));
-        let omitted: Vec<String> =
-            (*routine > 0).then(|| counted(*routine, "routine start")).into_iter().chain(omitted).collect();
+        let starts = [(*routine, "routine start"), (*possibly_routine, "possible routine start")];
+        let starts =
+            starts.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun));
+        let omitted: Vec<String> = starts.chain(omitted).collect();
         if !omitted.is_empty() {
             footer.push(format!("Not listed: {}.", omitted.join(" and ")));
         }

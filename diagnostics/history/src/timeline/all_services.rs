@@ -76,6 +76,7 @@ impl ServiceLog {
             }
             Effect::Deleted(report) => verdicts.delete(at, report),
             Effect::Staleness(staleness) => verdicts.note_staleness(at, *staleness),
+            Effect::Cut => verdicts.may_lack_lines = true,
             Effect::None => {}
         }
     }
@@ -117,6 +118,7 @@ impl OutageLog {
         let mut ended = service.check_for_gap(&self.terms, Some(time));
         service.last_line = time;
         let at = self.terms.resolve(time);
+        service.verdicts.may_lack_lines |= !self.terms.has_start(time);
         service.apply(at, &effect);
         ended.extend(service.suspicions.apply(at, line));
         ended.extend(service.take_outages(&self.terms, Present::Unknown));

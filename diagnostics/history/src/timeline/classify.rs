@@ -26,6 +26,11 @@ impl Evidence<'_> {
         matches!(self.stretch.ending, Ending::Ongoing | Ending::Unknown)
     }
 
+    /// The cause of an ended outage depends on all of its lines, whereas that of an open one is in the last.
+    const fn is_unexplained(&self) -> bool {
+        self.stretch.is_cut && !self.is_open()
+    }
+
     fn had_no_pods(&self) -> bool {
         let without_pods = &self.cause.without_pods;
         without_pods.is_running()
@@ -89,6 +94,7 @@ impl Evidence<'_> {
             ServiceState::Deleted => Class::Fault,
             ServiceState::Kept | ServiceState::Unknown => Class::Uncertain,
             _ if self.is_stale() => Class::Fault,
+            _ if self.is_unexplained() => Class::Unexplained,
             // Many charts declare a port or an IP family that their pods never have.
             ServiceState::PortMismatch if is_as_found => Class::Idle,
             _ if is_as_found && lacks_family => Class::Idle,
@@ -100,10 +106,11 @@ impl Evidence<'_> {
         }
     }
 
-    /// The last pods to leave. If the log began later, these are the pods that its first line found waiting.
+    /// The last pods to leave. If the process started later, these are the pods that its first line found waiting.
     fn last_pods(&self) -> impl Iterator<Item = &Entry> {
         let Cause { left, waiting, .. } = self.cause;
-        let first_line = waiting.first().map(|(at, _)| *at).filter(|_| left.is_empty());
+        let first_line =
+            waiting.first().map(|(at, _)| *at).filter(|_| left.is_empty() && !self.stretch.is_cut);
         let found = waiting.iter().take_while(move |(at, _)| Some(*at) == first_line);
         left.iter().chain(found.map(|(_, entry)| entry))
     }
@@ -155,6 +162,7 @@ impl Evidence<'_> {
             _ if self.is_stale() => "slices are out of date".into(),
             (ServiceState::PortMismatch, _) => "port mismatch".into(),
             (ServiceState::Down, _) if cause.is_mirrored && !has_event => "no mirrored endpoint".into(),
+            _ if self.is_unexplained() => "unknown".into(),
             _ if !is_open && self.failed_node().or(self.drained_node()).is_some() => self.first_reason(),
             (_, Some(pod)) => self.with_origin(describe_reason(pod)),
             _ if is_open && cause.without_pods.is_running() => self.with_origin("no pods".into()),

@@ -43,6 +43,7 @@ pub use self::model::{
     Span, State, Timeline,
 };
 pub use self::outages::describe_length;
+pub(crate) use self::record::EARLIER_LINES_DROPPED;
 pub use self::repeats::LoggedWrite;
 pub(crate) use self::summary::TOGETHER;
 pub use self::summary::{OutageList, OutageRow, OutageSummary};
@@ -128,7 +129,7 @@ impl Builder {
                 report.readiness.is_some() && (report.has_changes || report.covers_all_slices)
             }
             Effect::Deleted(_) => true,
-            Effect::Staleness(_) | Effect::None => false,
+            Effect::Staleness(_) | Effect::Cut | Effect::None => false,
         });
         let Some(Effect::Slices(report)) = last else { return self.build(None) };
         let manager = if report.source == SliceSource::Pods { SLICE_MANAGER } else { MIRROR_MANAGER };

@@ -244,8 +244,11 @@ pub struct Outage {
     pub family: Option<String>,
     /// False if the outage may have begun before `start`.
     pub start_is_known: bool,
-    /// Whether a new Service only waited briefly for its first pod, which is not a fault.
+    /// Whether a new Service only waited briefly for its first pod, which is not a fault. With `is_cut`, whether that may be so.
     pub is_routine: bool,
+    /// Whether some of its lines are missing from the log.
+    #[serde(skip)]
+    pub(super) is_cut: bool,
     /// Whether no pod failed and the Service did not change. If the Service's deletion follows, the outage was its first step.
     #[serde(skip)]
     pub(super) is_faultless: bool,
@@ -276,6 +279,8 @@ pub enum Class {
     Fault,
     /// The Service was left without pods. A scale to zero and a blocked ReplicaSet look the same.
     LostPods,
+    /// The outage has ended, and the log lacks the lines that would show its cause and its class.
+    Unexplained,
     /// Endpoints were kept, or the state is one of a later release.
     Uncertain,
     /// The Service was up, but a ready pod may not listen on its port.

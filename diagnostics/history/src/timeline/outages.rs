@@ -8,7 +8,7 @@ use service_controller::report::reason::disruption;
 use super::classify::Evidence;
 use super::model::{Ending, Millis, Outage, Present};
 use super::report::reason_of;
-use super::stretch::{Cause, MAX_ROUTINE_START, REPLACEMENT_DELAY, Stretch, failed_node, kind_of};
+use super::stretch::{Cause, MAX_ROUTINE_START, Past, REPLACEMENT_DELAY, Stretch, failed_node, kind_of};
 
 /// The maximum number of waiting pods that the description of an outage names.
 const MAX_NAMED_PODS: usize = 3;
@@ -54,8 +54,9 @@ impl Stretch {
             length if length >= end - start => "; terminating pods could still serve".to_owned(),
             length => format!("; terminating pods could still serve for {} of it", describe_length(length)),
         };
-        // A reinstalled Service already has clients, so its start continues their outage.
-        let is_routine = cause.is_new_service
+        // A reinstalled Service already has clients, so its start continues their outage. A cut log may lack the line of a creation.
+        let is_routine = (cause.is_new_service
+            || (self.is_cut && self.past != Past::WasUp && !cause.stale.has_run()))
             && cause.previous != Some(ServiceState::Deleted)
             && matches!(state, ServiceState::Down | ServiceState::NoneServing)
             && !is_open_ended
@@ -70,6 +71,7 @@ impl Stretch {
             family: family.map(|family| family.as_str().to_owned()),
             start_is_known,
             is_routine,
+            is_cut: self.is_cut,
             is_faultless: start_is_known && evidence.is_faultless(),
             shared: evidence.shared(),
             ending,

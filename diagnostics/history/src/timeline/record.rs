@@ -14,6 +14,8 @@ use super::older_triggers;
 use super::report::{SliceReport, milliseconds};
 use super::terms::TermTime;
 
+/// The message of a line that replaces the first lines of an outage.
+pub(crate) const EARLIER_LINES_DROPPED: &str = "the first lines of this outage were dropped";
 /// The controllers that allocate addresses and ports. Their warnings mean that an allocation for a Service failed.
 const ALLOCATORS: [ControllerId; 2] = [ControllerId::Allocation, ControllerId::LoadBalancer];
 /// The messages for changes of a Service that move traffic without changing a slice.
@@ -39,6 +41,8 @@ pub(super) enum Effect {
     Slices(Box<SliceReport>),
     Deleted(Box<SliceReport>),
     Staleness(Staleness),
+    /// The line stands for earlier ones that were dropped.
+    Cut,
 }
 
 /// What shadow mode has found by comparing the slices with the pods, and for how long that has been so.
@@ -66,6 +70,7 @@ impl Effect {
             STALE_ENDPOINTS => Self::Staleness(Staleness::HidesOutage(length())),
             MISSING_ENDPOINTS => Self::Staleness(Staleness::ProlongsOutage(length())),
             SLICES_CURRENT => Self::Staleness(Staleness::Ended),
+            EARLIER_LINES_DROPPED => Self::Cut,
             _ => Self::None,
         }
     }
@@ -149,6 +154,6 @@ fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
             ChangeKind::Warning
         }
         Effect::None if is_from_allocator || line.field("objects").is_some() => ChangeKind::Allocation,
-        Effect::Slices(_) | Effect::Staleness(_) | Effect::None => ChangeKind::Endpoints,
+        Effect::Slices(_) | Effect::Staleness(_) | Effect::Cut | Effect::None => ChangeKind::Endpoints,
     }
 }

@@ -154,16 +154,19 @@ pub(super) fn replay(
     let primary_family = primary_family(records);
     let mut replay =
         Replay { history_start: start, covered: (start, 0), primary_family, ..Replay::default() };
-    let mut terms = terms.iter().peekable();
+    let (mut terms, mut has_start) = (terms.iter().peekable(), false);
     for &(at, record) in records {
         while let Some(term) = terms.next_if(|term| term.start <= at) {
             replay.begin_term(term);
+            has_start = term.has_start;
         }
+        replay.verdicts.may_lack_lines |= !has_start && !matches!(record.effect, Effect::None);
         replay.was_keeping |= record.ends_keeping;
         match &record.effect {
             Effect::Slices(report) => replay.apply(at, report),
             Effect::Deleted(report) => replay.delete(at, report),
             Effect::Staleness(staleness) => replay.verdicts.note_staleness(at, *staleness),
+            Effect::Cut => replay.verdicts.may_lack_lines = true,
             Effect::None => {}
         }
     }
@@ -292,8 +295,9 @@ impl<'a> Replay<'a> {
             }
             self.set_count(after.family.as_deref().or(self.primary_family), since, before, report);
         }
-        // A line with `was_ms` says itself since when the previous verdict held.
+        // A line with `was_ms` says itself since when the previous verdict held. An outage begins at its first line, as in the list.
         let verdict = match report.state {
+            Some(state) if report.was.is_none() && !state.state.is_ordinary() => None,
             Some(state) => report.was_ms.is_none().then(|| report.was.unwrap_or(state)),
             None => older::verdict(&before),
         };

@@ -65,6 +65,8 @@ pub(super) struct Stretch {
     pub(super) end: Millis,
     pub(super) ending: Ending,
     pub(super) start_is_known: bool,
+    /// Whether lines about this stretch were logged, but are missing. The remaining lines can then suggest a wrong cause.
+    pub(super) is_cut: bool,
     /// Whether this is the Service's first stretch in the log.
     pub(super) is_first: bool,
     pub(super) past: Past,
@@ -106,6 +108,7 @@ impl Stretch {
             end: start,
             ending: Ending::Ongoing,
             start_is_known: false,
+            is_cut: false,
             is_first: false,
             past: Past::AsFound,
             only_lost_its_slices: false,
@@ -113,21 +116,27 @@ impl Stretch {
         }
     }
 
-    /// The stretch that begins with `report`. `previous` is the verdict until then, if the log shows it.
+    /// The stretch that begins with `report`. `previous` is the verdict until then, if the log shows it. `may_lack_lines` is
+    /// whether the process may have logged earlier lines about the Service that are missing.
     pub(super) fn begin(
         at: Millis,
         previous: Option<Verdict>,
         verdict: Verdict,
         report: &SliceReport,
         transitions: &[Transition<'_>],
+        may_lack_lines: bool,
     ) -> Self {
         let was_ready = transitions.iter().any(|transition| transition.from == Some(State::Ready));
-        let start_is_known = previous.is_some() || was_ready || report.is_creation();
-        let stretch = Self { start_is_known, ..Self::inferred(verdict, at) };
+        // Older releases state no verdict, so only an endpoint that was ready shows that an outage begins.
+        let is_first_line =
+            previous.is_some() || report.is_creation() || (was_ready && report.state.is_none());
+        let is_cut = may_lack_lines && !is_first_line && !report.is_controller_start();
+        let start_is_known = is_first_line || (was_ready && !is_cut);
+        let stretch = Self { start_is_known, is_cut, ..Self::inferred(verdict, at) };
         if verdict.state.is_ordinary() || verdict.state == ServiceState::Kept {
             return stretch;
         }
-        let mut left = last_to_leave(verdict, report, transitions);
+        let mut left = if is_cut { Vec::new() } else { last_to_leave(verdict, report, transitions) };
         let left_count = left.len();
         let late_publication = late_publication_reason(report, &left);
         left.truncate(MAX_ENTRIES);
@@ -141,8 +150,8 @@ impl Stretch {
             is_mirrored: report.source == SliceSource::Mirror,
             is_new_service: creation.is_some(),
             began_empty: report.is_empty() && report.left.is_empty() && transitions.is_empty(),
-            event: report.edit.clone().or(creation.map(str::to_owned)),
-            service_change: report.service_change(),
+            event: report.edit.clone().filter(|_| !is_cut).or(creation.map(str::to_owned)),
+            service_change: report.service_change().filter(|_| !is_cut),
             left,
             left_count,
             late_publication,

@@ -116,8 +116,8 @@ pub struct OutageSummary {
     /// The latest outage of each Service, if it had no fault. It joins the Service's deletion if that follows.
     faultless: BTreeMap<String, (Group, Tally)>,
     members: usize,
-    /// The Services that had a routine start.
-    routine: BTreeSet<String>,
+    /// The Services that had a routine start, each with whether the log only suggests that.
+    routine: BTreeSet<(String, bool)>,
 }
 
 /// The result of an [`OutageSummary`].
@@ -129,6 +129,9 @@ pub struct OutageList {
     pub deleted: usize,
     /// The number of new Services that only waited briefly for their first pod. They have no row.
     pub routine: usize,
+    /// The number of Services for which the log has only the end of what may have been a routine start. They have no row either.
+    #[serde(skip)]
+    pub possibly_routine: usize,
     /// A sentence with the number of Services in each class, or `None` if there are no rows.
     pub headline: Option<String>,
     /// The rows in the order of their classes. In each class, open outages come first, and then the newest.
@@ -166,13 +169,13 @@ impl OutageSummary {
     ) -> bool {
         let name = format!("{namespace}/{service}");
         if outage.is_routine && outage.ending != Ending::Ongoing {
-            self.routine.insert(name);
+            self.routine.insert((name, outage.is_cut));
             return false;
         }
         let shared = match outage.class {
             Class::Deleted => Shared::Namespace(namespace.clone()),
             _ if outage.state == ServiceState::Kept => Shared::Kept,
-            Class::Idle | Class::Uncertain => Shared::Class,
+            Class::Idle | Class::Unexplained | Class::Uncertain => Shared::Class,
             _ if self.members < MAX_MEMBERS => outage.shared.clone(),
             _ => Shared::Nothing,
         };
@@ -219,8 +222,10 @@ impl OutageSummary {
         for (service, (group, tally)) in std::mem::take(&mut self.faultless) {
             self.insert(group, service, tally);
         }
-        let (down, deleted) =
-            (self.count(&[Class::Fault, Class::LostPods, Class::Idle]), self.count(&[Class::Deleted]));
+        let (down, deleted) = (
+            self.count(&[Class::Fault, Class::LostPods, Class::Unexplained, Class::Idle]),
+            self.count(&[Class::Deleted]),
+        );
         let (headline, mut rows) = (self.headline(), Vec::new());
         let shared: Vec<_> =
             self.groups.extract_if(.., |(_, shared), _| *shared != Shared::Nothing).collect();
@@ -237,10 +242,12 @@ impl OutageSummary {
             rows.extend(members.into_iter().filter_map(|member| row(class, &[member].into())));
         }
         rows.sort_by_key(|(recency, row)| (row.class, Reverse(*recency)));
+        let possibly_routine = self.routine.iter().filter(|(_, is_cut)| *is_cut).count();
         OutageList {
             down,
             deleted,
-            routine: self.routine.len(),
+            routine: self.routine.len() - possibly_routine,
+            possibly_routine,
             headline,
             rows: rows.into_iter().map(|(_, row)| row).collect(),
         }
@@ -252,7 +259,8 @@ impl OutageSummary {
         groups.flat_map(|(_, members)| members.keys()).collect::<BTreeSet<_>>().len()
     }
 
-    /// As in `1 Service was down, 4 lost their pods, and 2 were deleted.`
+    /// As in `1 Service was down, 4 lost their pods, and 2 were deleted.` If a Service is in several classes, the sentence begins with
+    /// the number of different Services.
     fn headline(&self) -> Option<String> {
         let idle = self.groups.iter().filter(|((class, _), _)| *class == Class::Idle);
         let precedes_log = idle.flat_map(|(_, members)| members.values()).all(|tally| tally.precedes_log);
@@ -260,17 +268,26 @@ impl OutageSummary {
             "lacked pods, a port or an IP family{}",
             if precedes_log { " since the log began" } else { "" }
         );
-        let mut clauses = Vec::new();
-        for (class, one, several) in [
+        let classes = [
             (Class::Fault, "was down", "were down"),
             (Class::LostPods, "lost its pods", "lost their pods"),
+            (Class::Unexplained, "was down for an unknown reason", "were down for an unknown reason"),
             (Class::Uncertain, "may have been down", "may have been down"),
             (Class::Suspicion, "may have a wrong port", "may have a wrong port"),
             (Class::Idle, &lacked, &lacked),
             (Class::Deleted, "was deleted", "were deleted"),
-        ] {
-            let noun = |noun| if clauses.is_empty() { noun } else { "" };
-            match self.count(&[class]) {
+        ];
+        let (counts, different) =
+            (classes.map(|(class, ..)| self.count(&[class])), self.count(&classes.map(|(class, ..)| class)));
+        let total = match different {
+            _ if different == counts.iter().sum::<usize>() => String::new(),
+            1 => "1 Service was affected: ".to_owned(),
+            _ => format!("{different} Services were affected: "),
+        };
+        let mut clauses = Vec::new();
+        for (count, (_, one, several)) in counts.into_iter().zip(classes) {
+            let noun = |noun| if clauses.is_empty() && total.is_empty() { noun } else { "" };
+            match count {
                 0 => {}
                 1 => clauses.push(format!("1{} {one}", noun(" Service"))),
                 count => clauses.push(format!("{count}{} {several}", noun(" Services"))),
@@ -280,7 +297,7 @@ impl OutageSummary {
         Some(if clauses.is_empty() {
             format!("{last}.")
         } else {
-            format!("{}, and {last}.", clauses.join(", "))
+            format!("{total}{}, and {last}.", clauses.join(", "))
         })
     }
 }

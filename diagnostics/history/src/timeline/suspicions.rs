@@ -47,6 +47,7 @@ fn describe((start, text): (Millis, String), end: Millis, ending: Ending) -> Out
         family: None,
         start_is_known: true,
         is_routine: false,
+        is_cut: false,
         is_faultless: false,
         shared: Shared::Nothing,
         ending,

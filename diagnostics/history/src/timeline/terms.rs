@@ -12,10 +12,12 @@ use service_api::log_messages::LAB_SERVING;
 use service_controller::clock::ReconcileId;
 use service_controller::controller::ControllerId;
 use service_controller::report::format::{
-    INTERRUPTED, LEADING, LISTENING, SLICES_CHANGED, STARTED, WATCHING, WROTE_SLICES, parse_versions,
+    INTERRUPTED, LEADING, LINES_DROPPED, LISTENING, SLICES_CHANGED, STARTED, WATCHING, WROTE_SLICES,
+    parse_versions,
 };
 
 use super::model::{LogLine, Millis};
+use super::report::milliseconds;
 
 /// The controllers that publish endpoints.
 const CONTROLLERS: [ControllerId; 3] = [ControllerId::Slices, ControllerId::Mirrors, ControllerId::Endpoints];
@@ -44,7 +46,9 @@ pub(super) struct Term {
     /// Whether shadow mode has declared the end of this term. Later lines of the process do not extend it.
     pub(super) is_interrupted: bool,
     /// Whether the start of the process is in the log. Otherwise the term may continue a term from another source.
-    has_start: bool,
+    pub(super) has_start: bool,
+    /// Whether the process dropped the lines before this term.
+    follows_gap: bool,
     /// Whether the EndpointSlice controller has logged a line.
     has_slice_lines: bool,
     /// The latest reconcile ID, and the time of its line.
@@ -88,7 +92,7 @@ impl Term {
     }
 
     fn is_continued_by(&self, later: &Self) -> bool {
-        !later.has_start && self.owns(later.last_id.map(|(id, _)| id)) != Some(false)
+        !later.has_start && !later.follows_gap && self.owns(later.last_id.map(|(id, _)| id)) != Some(false)
     }
 
     /// Whether this term's process generated the ID, or `None` if there is nothing to compare.
@@ -145,6 +149,26 @@ impl Terms {
         if STARTUP_MESSAGES.contains(&line.message) {
             source.other_process_start = Some(line.at);
             source.has_startup_message = true;
+        }
+        let unconfirmed = milliseconds(line, "unconfirmed_ms").unwrap_or(0);
+        if line.message == LINES_DROPPED {
+            if let Some(start) = &mut source.other_process_start {
+                (*start, source.has_startup_message) = (line.at, false);
+            } else if let Some(term) = source.term.map(|index| &mut self.all[index])
+                && !term.is_interrupted
+            {
+                term.extend(line.at + term.stepped_back - unconfirmed);
+                let (start, end, clock) = (line.at, line.at, line.at);
+                source.term = Some(self.all.len());
+                self.all.push(Term {
+                    start,
+                    end,
+                    clock,
+                    follows_gap: true,
+                    has_slice_lines: true,
+                    ..Term::default()
+                });
+            }
         }
         let controller = line.field("controller");
         if !CONTROLLERS.into_iter().any(|candidate| controller == Some(candidate.name())) {
@@ -224,9 +248,7 @@ impl Terms {
         let at = term.advance(line.at);
         self.start = self.start.into_iter().chain([term.start - term.stepped_back]).min();
         if line.message == INTERRUPTED {
-            let length =
-                line.field("unconfirmed_ms").and_then(|text| text.parse::<u64>().ok()?.try_into().ok());
-            term.end = at.saturating_sub(length.unwrap_or(0)).max(term.start);
+            term.end = (at - unconfirmed).max(term.start);
             term.is_interrupted = true;
         }
         let found_version = line.field("newest").map_or(0, |versions| parse_versions(versions).1);
@@ -271,6 +293,11 @@ impl Terms {
         let is_continuous =
             self.all.get(first + 1..=last).is_some_and(|later| later.iter().all(|later| term.join(later)));
         (!is_continuous).then_some(term.end - term.stepped_back)
+    }
+
+    /// Whether the log has a line's term from its beginning.
+    pub(super) fn has_start(&self, time: TermTime) -> bool {
+        time.term.is_some_and(|index| self.all[index].has_start)
     }
 
     /// The times at which the host's clock stepped back during a line's term.

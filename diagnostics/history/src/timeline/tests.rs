@@ -5,8 +5,9 @@ use std::fmt::Write as _;
 use rstest::rstest;
 use service_controller::clock::ReconcileIds;
 use service_controller::report::format::{
-    KEEPING_ENDPOINTS, MISSING_ENDPOINTS, PORT_SUSPICION_ENDED, PORT_UNDECLARED, SLICE_REMOVED,
-    SLICES_CHANGED, SLICES_CURRENT, STALE_ENDPOINTS, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
+    KEEPING_ENDPOINTS, LINES_DROPPED, MISSING_ENDPOINTS, PORT_SUSPICION_ENDED, PORT_UNDECLARED,
+    SLICE_REMOVED, SLICES_CHANGED, SLICES_CURRENT, STALE_ENDPOINTS, STATE_CHANGED, STOPPED_KEEPING,
+    TRAFFIC_POLICY_CHANGED,
 };
 use service_controller::report::trigger::{Event, Trigger};
 
@@ -652,6 +653,35 @@ fn only_outages_that_began_together_share_a_row(#[case] services: &[&str], #[cas
     let list = list_of_several(services);
     assert_eq!(describe_rows(&list), expected);
     assert!(!services.contains(&CREATED_EMPTY) || !list.headline.unwrap().contains("since the log began"));
+}
+
+#[rstest]
+#[case::separate(&[&[0][..], &[1]], "1 Service was down, and 1 lost its pods.")]
+#[case::overlapping(&[&[0, 1][..], &[1]], "2 Services were affected: 1 was down, and 2 lost their pods.")]
+fn the_headline_does_not_count_a_service_twice(#[case] services: &[&[usize]], #[case] expected: &str) {
+    let outages = ["200 LEAVES(not ready: OOMKilled)\n201 RETURNS\n", "900 LEAVES(terminating)\n900 EMPTY\n"];
+    let logs: Vec<String> =
+        services.iter().map(|own| own.iter().map(|one| outages[*one]).collect()).collect();
+    assert_eq!(list_of_several(&Vec::from_iter(logs.iter().map(String::as_str))).headline.unwrap(), expected);
+}
+
+/// The lines of the seconds 300 to 500 were dropped.
+#[rstest]
+#[case::began_in_the_gap(
+    "GAP\n501 WAITS(no address: ContainerCreating)\n600 RETURNS | was_ms=200000",
+    "Unexplained 1x ≥ 3 min 20 s: unknown"
+)]
+#[case::ended_in_the_gap("200 LEAVES(not ready: OOMKilled)\nGAP", "Fault 1x ≥ 100 s: OOMKilled")]
+#[case::open_after_the_gap("GAP\n900 WAITS(not ready: OOMKilled)", "Fault 1x ≥ 99 s, open: OOMKilled")]
+#[case::may_be_a_routine_start(
+    "GAP\n501 WAITS(no address: ContainerCreating)\n502 RETURNS | was_ms=3000",
+    ""
+)]
+fn dropped_lines_leave_a_gap_and_no_cause(#[case] lines: &str, #[case] expected: &str) {
+    let lines = lines.replace("GAP", &format!("500 {LINES_DROPPED} | unconfirmed_ms=200000"));
+    assert_eq!(rows_of(&lines), expected);
+    let list = list_of(&outages_in(&lines).1);
+    assert_eq!((list.routine, list.possibly_routine), (0, usize::from(expected.is_empty())));
 }
 
 #[test]

@@ -35,6 +35,8 @@ pub(super) struct Verdicts {
     /// The last time at which the current verdict is known to have held, or else the end of the previous stretch.
     known_at: Millis,
     is_in_doubt: bool,
+    /// Whether lines about the Service may be missing before the next one, although their process logged them.
+    pub(super) may_lack_lines: bool,
     /// The controller of the last line, and the resulting version of its slices.
     version: (SliceSource, u64),
     /// The stretches that have ended.
@@ -68,7 +70,8 @@ impl Verdicts {
             self.hidden = None;
         }
         if self.current.is_none() {
-            self.current = Some(Stretch::inferred(verdict, since.max(self.known_at)));
+            let stretch = Stretch::inferred(verdict, since.max(self.known_at));
+            self.current = Some(Stretch { is_cut: self.may_lack_lines, ..stretch });
             self.is_in_doubt = false;
         }
     }
@@ -104,6 +107,7 @@ impl Verdicts {
             self.version = (report.source, report.versions.1);
         }
         self.is_stated = report.state.is_some();
+        self.may_lack_lines = false;
         self.known_at = at;
     }
 
@@ -130,11 +134,14 @@ impl Verdicts {
         };
         if !continues {
             self.end(self.known_at, Ending::Unknown);
+        } else if let Some(current) = &mut self.current {
+            current.is_cut |= self.is_in_doubt && self.may_lack_lines;
         }
         self.is_in_doubt = false;
         match (&mut self.current, report.was) {
             (None, Some(was)) => self.infer(since.unwrap_or(at), was),
             (Some(current), _) if current.is_first && !current.start_is_known => {
+                current.is_cut |= since.is_some_and(|since| since < current.start - MAX_CLOCK_DIFFERENCE);
                 current.start = current.start.min(since.unwrap_or(at));
             }
             _ => {}
@@ -167,13 +174,16 @@ impl Verdicts {
         if report.is_creation() {
             self.past = self.past.max(Past::Created);
         }
-        let mut next = Stretch { is_first, ..Stretch::begin(at, previous, verdict, report, transitions) };
+        let mut next = Stretch {
+            is_first,
+            ..Stretch::begin(at, previous, verdict, report, transitions, self.may_lack_lines)
+        };
         // With `publishNotReadyAddresses`, a routine start has a second step, in which the published pod waits for its probe.
         if verdict.state == ServiceState::NoneServing
             && let Some((earlier, cause)) = self.ended.last().zip(next.cause.as_mut())
             && earlier.describe(&[], Present::Unknown).is_some_and(|outage| outage.is_routine)
         {
-            cause.is_new_service = true;
+            (cause.is_new_service, next.is_cut) = (true, earlier.is_cut);
             cause.event = earlier.cause.as_ref().and_then(|cause| cause.event.clone());
         }
         self.current = Some(next);
@@ -189,6 +199,7 @@ impl Verdicts {
             self.current = Some(Stretch { start_is_known: true, ..Stretch::inferred(deleted, start) });
         }
         self.is_stated = report.state.is_some();
+        self.may_lack_lines = false;
         self.known_at = at;
         self.version = Default::default();
     }

@@ -59,15 +59,20 @@ impl Timeline {
         !self.states.is_empty() && self.outages.is_empty() && up_until.is_some_and(|until| until >= self.end)
     }
 
-    /// Returns the part of the timeline around the latest group of changes. The lists of outages and of kept endpoints stay complete.
+    /// Returns the part of the timeline around the latest group of changes, with the whole of each outage that reaches into it.
+    /// The lists of outages and of kept endpoints stay complete.
     #[must_use]
     pub fn latest_changes(self) -> Self {
         let mut groups = self.changes.chunk_by(|earlier, later| later.at - earlier.at <= MAX_PAUSE_IN_GROUP);
         let group = groups.next_back().unwrap_or_default();
         let (Some(first), Some(last)) = (group.first(), group.last()) else { return self };
         let (before, after) = MIN_MARGINS;
-        let length = last.at - first.at;
-        let (start, end) = (first.at - before.max(length / 10), last.at + after.max(length));
+        let overlapping =
+            self.outages.iter().filter(|outage| outage.start <= last.at && first.at <= outage.end);
+        let (first, last) = overlapping.fold((first.at, last.at), |(first, last), outage| {
+            (first.min(outage.start), last.max(outage.end))
+        });
+        let (start, end) = (first - before.max((last - first) / 10), last + after.max(last - first));
         let (outages, kept) = (self.outages.clone(), self.kept.clone());
         Self { outages, kept, ..self.between(Some(start), Some(end)) }
     }

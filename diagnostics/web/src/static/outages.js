@@ -7,7 +7,7 @@ import { describeTime } from "./lines.js";
 import { fetchJson, store } from "./store.js";
 
 /** @typedef {{ class: string, since: number, services: string[], times: number, total: string, isOpen: boolean, cause: string }} Row */
-/** @typedef {{ headline?: string, rows: Row[], more: number, moreOpen: number, lacksNodes: boolean, since?: number, gaps: unknown[], stoppedAt?: number, droppedBefore?: number }} Outages */
+/** @typedef {{ headline?: string, rows: Row[], more: number, moreOpen: number, lacksNodes: boolean, since?: number, gaps: unknown[], stoppedAt?: number, droppedBefore?: number, leader?: string }} Outages */
 
 const MAX_NAMES = 3;
 /** The shortest and the longest pause between requests, in milliseconds. Open outages grow without a new line. */
@@ -15,7 +15,8 @@ const MIN_REFRESH = 1000;
 const MAX_REFRESH = 10000;
 
 /** Says what the list covers. @param {Outages} outages */
-function noteOf({ headline, moreOpen, lacksNodes, since, gaps, stoppedAt, droppedBefore }) {
+function noteOf({ headline, moreOpen, lacksNodes, since, gaps, stoppedAt, droppedBefore, leader }) {
+  if (leader) return `This replica is on standby, so outages are unknown. Open the web UI of the leader, ${leader}.`;
   if (!since) return "This process has no log line about EndpointSlices, so outages are unknown.";
   const sentences = [
     stoppedAt && `The watches stopped at ${describeTime(stoppedAt)} and have not resumed.`,

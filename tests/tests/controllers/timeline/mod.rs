@@ -1,8 +1,10 @@
 //! Computes the timeline of a Service's endpoints from the controllers' log, and compares it with the slices that the API server had.
 
+mod cuts;
 mod rig;
 mod shadow;
 mod signals;
+mod unread_log;
 mod verdicts;
 
 use std::collections::BTreeMap;
