@@ -24,11 +24,14 @@ use crate::{
     history::{self, Window},
     kinds, redact,
     rejection::{Rejection, reject},
+    shared_report::Report,
     state::Shared,
     view,
 };
 
 const JSON: &str = "application/json";
+/// The header with the age of a report, in milliseconds.
+const AGE_HEADER: &str = "page-age-ms";
 
 /// Serves the rows of all tables. Each table has one row per object of its kind.
 pub(crate) async fn data(State(shared): State<Arc<Shared>>) -> Response {
@@ -78,8 +81,11 @@ pub(crate) struct OutageQuery {
 
 /// Serves the first or all rows of `logs --outages` for this process's recent log lines.
 pub(crate) async fn outages(State(shared): State<Arc<Shared>>, Query(query): Query<OutageQuery>) -> Response {
-    Json(history::outages(&shared.reconciles.all(), query.all, jiff::Timestamp::now().as_millisecond()))
-        .into_response()
+    let (excerpt, now) = (shared.reconciles.all(), jiff::Timestamp::now().as_millisecond());
+    match spawn_blocking(move || history::outages(&excerpt, query.all, now)).await {
+        Ok(outages) => Json(outages).into_response(),
+        Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    }
 }
 
 /// Serves one Service with its EndpointSlices.
@@ -161,9 +167,19 @@ pub(crate) async fn explain(
     }
 }
 
+#[derive(Debug, Deserialize)]
+pub(crate) struct ReportQuery {
+    /// Whether the last report is good enough, if there is one.
+    #[serde(default)]
+    last: bool,
+}
+
 /// Checks all Services for problems and serves the findings.
-pub(crate) async fn findings(State(shared): State<Arc<Shared>>) -> Response {
-    serve_report(async move {
+pub(crate) async fn findings(
+    State(shared): State<Arc<Shared>>,
+    Query(query): Query<ReportQuery>,
+) -> Response {
+    serve_report(shared.findings.last().filter(|_| query.last), async move {
         let check = async { Ok(shared.explainer.check().await?.to_string().into()) };
         shared.findings.get(|| None, check).await
     })
@@ -171,9 +187,9 @@ pub(crate) async fn findings(State(shared): State<Arc<Shared>>) -> Response {
 }
 
 /// Serves the ranges, the pools, and the values that are in use or withheld.
-pub(crate) async fn ranges(State(shared): State<Arc<Shared>>) -> Response {
+pub(crate) async fn ranges(State(shared): State<Arc<Shared>>, Query(query): Query<ReportQuery>) -> Response {
     let (state, configured) = (shared.live.record_request(), shared.settings.node_ports);
-    serve_report(async move {
+    serve_report(state.overview.last().filter(|_| query.last), async move {
         let compute = async {
             let input = state.cluster.lock().input();
             let overview = spawn_blocking(move || {
@@ -194,10 +210,20 @@ pub(crate) async fn ranges(State(shared): State<Arc<Shared>>) -> Response {
     .await
 }
 
-/// Runs `report` in a separate task, so that a viewer who disconnects neither cancels it nor skips the pause that follows it.
-async fn serve_report(report: impl Future<Output = Result<Bytes, Rejection>> + Send + 'static) -> Response {
-    match tokio::spawn(report).await.unwrap_or_else(|error| Err(panicked(&error))) {
-        Ok(report) => ([(header::CONTENT_TYPE, JSON)], report).into_response(),
+/// Serves `last`, or else runs `next` in a separate task, so that a viewer who disconnects neither cancels it nor skips the following pause.
+async fn serve_report(
+    last: Option<Report>,
+    next: impl Future<Output = Result<Report, Rejection>> + Send + 'static,
+) -> Response {
+    let report = match last {
+        Some(last) => Ok(last),
+        None => tokio::spawn(next).await.unwrap_or_else(|error| Err(panicked(&error))),
+    };
+    match report {
+        Ok(Report { json, as_of }) => {
+            let age = as_of.elapsed().unwrap_or_default().as_millis().to_string();
+            ([(header::CONTENT_TYPE, JSON)], [(AGE_HEADER, age)], json).into_response()
+        }
         Err(rejection) => reject(rejection.status, &rejection.message),
     }
 }

@@ -127,6 +127,14 @@ impl Browser {
         self.command("POST", "/url", &json!({"url": url})).await.map(drop)
     }
 
+    /// Loads the page again, and runs `script` before the page's own scripts.
+    pub async fn reload_with(&self, script: &str) -> Result<(), BrowserError> {
+        let add = json!({"cmd": "Page.addScriptToEvaluateOnNewDocument", "params": {"source": script}});
+        let identifier = self.command("POST", "/goog/cdp/execute", &add).await?;
+        self.command("POST", "/refresh", &json!({})).await?;
+        self.devtools("Page.removeScriptToEvaluateOnNewDocument", &identifier).await
+    }
+
     /// Sets the size of the window, and selects the dark or the light theme.
     pub async fn set_viewport(&self, width: u32, height: u32, dark: bool) -> Result<(), BrowserError> {
         self.command("POST", "/window/rect", &json!({"width": width, "height": height})).await?;

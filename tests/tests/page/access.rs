@@ -17,13 +17,17 @@ use crate::viewer::BINARY;
 async fn forward(target: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}/page/", listener.local_addr().unwrap());
+    forward_from(listener, target);
+    url
+}
+
+pub(crate) fn forward_from(listener: TcpListener, target: String) {
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             let mut server = TcpStream::connect(&target).await.unwrap();
             tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
         }
     });
-    url
 }
 
 /// Opens `/page/` on another port of the same address, and returns the request that arrives there.

@@ -5,6 +5,8 @@
 mod access;
 mod browser;
 mod facts;
+mod installation;
+mod lists;
 mod navigation;
 mod permissions;
 mod request_path;

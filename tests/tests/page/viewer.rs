@@ -81,20 +81,12 @@ impl Viewer {
 
     /// Waits until a JavaScript expression is true. The expression may refer to elements that do not exist yet.
     pub(crate) async fn until(&self, script: &str) -> Value {
-        let ignore_missing_element = "if (error instanceof TypeError) return false; throw error";
-        match self
-            .browser
-            .until(&format!("try {{ return {script} }} catch (error) {{ {ignore_missing_element} }}"))
-            .await
-        {
-            Ok(value) => value,
-            Err(error) => panic!("{error}\n{}", self.evaluate("document.body.innerText").await),
-        }
+        until(&self.browser, script).await
     }
 
     /// Waits until the first element that matches `selector` contains `text`.
     pub(crate) async fn until_text(&self, selector: &str, text: &str) {
-        self.until(&format!("{}?.textContent.includes({})", element(selector), Value::from(text))).await;
+        until_text(&self.browser, selector, text).await;
     }
 
     /// Waits for an element, and clicks it.
@@ -121,10 +113,7 @@ impl Viewer {
 
     /// Saves a screenshot if `PAGE_PICTURES` names a directory.
     pub(crate) async fn screenshot(&self, name: &str) {
-        if let Some(dir) = std::env::var_os("PAGE_PICTURES") {
-            std::fs::create_dir_all(&dir).unwrap();
-            self.browser.screenshot(&PathBuf::from(dir).join(format!("{name}.png"))).await.unwrap();
-        }
+        screenshot(&self.browser, name).await;
     }
 
     /// Sends a request to the API server, and asserts that it succeeds.
@@ -159,6 +148,28 @@ impl Viewer {
             run.terminate().await.unwrap();
         }
         self.lab.stop().await.unwrap();
+    }
+}
+
+async fn until(browser: &Browser, script: &str) -> Value {
+    let ignore_missing_element = "if (error instanceof TypeError) return false; throw error";
+    match browser
+        .until(&format!("try {{ return {script} }} catch (error) {{ {ignore_missing_element} }}"))
+        .await
+    {
+        Ok(value) => value,
+        Err(error) => panic!("{error}\n{}", browser.run("return document.body.innerText").await.unwrap()),
+    }
+}
+
+pub(crate) async fn until_text(browser: &Browser, selector: &str, text: &str) {
+    until(browser, &format!("{}?.textContent.includes({})", element(selector), Value::from(text))).await;
+}
+
+pub(crate) async fn screenshot(browser: &Browser, name: &str) {
+    if let Some(dir) = std::env::var_os("PAGE_PICTURES") {
+        std::fs::create_dir_all(&dir).unwrap();
+        browser.screenshot(&PathBuf::from(dir).join(format!("{name}.png"))).await.unwrap();
     }
 }
 

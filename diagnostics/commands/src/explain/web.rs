@@ -1,4 +1,5 @@
-//! Provides the web UI with explanations, in the same JSON that the command prints with `-o json`.
+//! Provides the web UI with explanations, in the same JSON that the command prints with `-o json`. The report of `check` also has
+//! `nextSteps`, which names the entries of `unknown` that are advice, and not gaps in the input.
 //!
 //! Explanations are computed on blocking threads, with limited concurrency, so that they do not delay other tasks.
 
@@ -133,11 +134,16 @@ fn explanation(snapshot: &Snapshot, settings: &Settings) -> Result<Value, Explai
         Subject::Cidr(name) => {
             (json(explain::cidr(snapshot, name, settings)), Kind::ServiceCidr, name.clone())
         }
-        Subject::All => (
-            json(snapshot.knows(Kind::Service).then(|| check(snapshot, &Scope::default(), settings))),
-            Kind::Service,
-            "list".to_owned(),
-        ),
+        Subject::All => {
+            let report = snapshot.knows(Kind::Service).then(|| check(snapshot, &Scope::default(), settings));
+            let unknown = report.iter().flat_map(|report| &report.unknown);
+            let next_steps: Value = unknown.filter(|one| one.is_next_step()).map(|one| one.kind).collect();
+            let mut value = json(report);
+            if let Some(value) = &mut value {
+                value["nextSteps"] = next_steps;
+            }
+            (value, Kind::Service, "list".to_owned())
+        }
         Subject::Range { .. } | Subject::Selected { .. } => (None, Kind::Service, String::new()),
     };
     value.ok_or_else(|| missing_object_error(snapshot, kind, &what, explain::near_names(snapshot, subject)))

@@ -67,7 +67,9 @@ function show() {
     find(parts[1] ?? "");
     return;
   }
-  const view = VIEWS.find((one) => one.name === name) ?? HOME;
+  let view = VIEWS.find((one) => one.name === name) ?? HOME;
+  // The view of one object needs the object's namespace or kind, and its name.
+  if (view.of && !(parts[0] && parts[1])) view = VIEWS.find((one) => one.name === view.of);
   const key = [view.name, ...parts].join("/");
   const isFirst = shown === null;
   const isNewView = shown?.key !== key;

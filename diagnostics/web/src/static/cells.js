@@ -134,6 +134,7 @@ export class Cells {
     const cell = this.#cellAt(event);
     if (cell < 0) return;
     this.touched = true;
+    this.element.classList.add("tapped");
     const again = cell === this.cursor && event.detail >= 2;
     this.choose(cell);
     if (again) this.options.opened(cell);

@@ -105,6 +105,14 @@ export function age(milliseconds, now = Date.now()) {
   return `${Math.floor(seconds / 86400)}d`;
 }
 
+/** An element whose text is computed again every second. @param {() => string} text */
+export function ticking(text) {
+  return Object.assign(h("span", { class: "ticking" }, text()), { text });
+}
+setInterval(() => {
+  for (const element of document.querySelectorAll(".ticking")) element.textContent = element.text();
+}, 1000);
+
 /** Throttles `work` to at most one run in `milliseconds`. Every call is followed by a run. */
 export function throttled(milliseconds, work) {
   let timer = null;

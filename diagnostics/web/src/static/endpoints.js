@@ -1,6 +1,6 @@
 // The view of one Service: the path of a request, its timeline, and a table of its endpoints.
 
-import { throttled, category, field, h, set } from "./dom.js";
+import { throttled, category, field, h, set, ticking } from "./dom.js";
 import { explain, explainButton } from "./explain.js";
 import { List, byValue } from "./list.js";
 import { parseAddress } from "./model.js";
@@ -37,7 +37,7 @@ export class ServiceView {
     this.list = new List(this.#columns(), { label: "Endpoints", empty: "No endpoints.", class: "endpoints-list" });
     const table = h("section", { class: "card", "aria-label": "Endpoints" }, h("div", { class: "head" }, h("h2", null, "Endpoints"), h("div", { class: "find" }, field("Filter", this.search))), this.list.element);
     this.status = h("p", { class: "subtitle", role: "status" });
-    this.element = h("div", null, h("p", { class: "up" }, h("a", { href: "#/services" }, "All Services")), h("div", { class: "title-row" }, this.title, this.status), this.path.element, this.timeline.element, table);
+    this.element = h("div", null, h("p", { class: "up" }, h("a", { href: "#/services" }, "All Services")), h("div", { class: "title-row" }, this.title, this.status, h("p", { class: "subtitle" }, ticking(() => store.findings.describeAge()))), this.path.element, this.timeline.element, table);
     this.update = throttled(1000, () => this.element.isConnected && !store.isStale && this.#read());
   }
 
@@ -68,7 +68,7 @@ export class ServiceView {
   #areFindingsCurrent() {
     const checked = store.findings.value?.slices.filter((slice) => slice.ns === this.ns && slice.service === this.name);
     const versions = (slices) => slices.map((slice) => `${slice.name}@${slice.version}`).sort().join();
-    return Boolean(checked) && versions(checked) === versions(this.slices);
+    return Boolean(checked) && !store.findings.isInherited && versions(checked) === versions(this.slices);
   }
 
   #stamp() {
@@ -120,7 +120,7 @@ export class ServiceView {
     const checked = store.findings.get();
     const findings = drawnFindings(checked?.byService.get(this.key) ?? [], this.#areFindingsCurrent());
     this.drawnFindings = this.#findingsStamp();
-    const summary = [typeOf(service), service.assignment, service.deleting && "being deleted", !checked && "not checked yet", store.findings.error && `the findings are not updated: ${store.findings.error}`].filter(Boolean).join(" · ");
+    const summary = [typeOf(service), service.assignment, service.deleting && "being deleted", checked ? !this.#areFindingsCurrent() && "checking…" : "not checked yet", store.findings.error && `the findings are not updated: ${store.findings.error}`].filter(Boolean).join(" · ");
     if (this.status.textContent !== summary) this.status.textContent = summary;
     this.path.show(service, this.slices, findings, store.rows.nodes);
   }

@@ -126,9 +126,11 @@ export function portsText(service) {
   return (service.ports ?? []).map((port) => `${port.port}${port.node ? `:${port.node}` : ""}${port.protocol === "TCP" ? "" : `/${port.protocol}`} -> ${port.target ?? port.port}`).join(", ");
 }
 
-/** Returns the text in which a search looks for its words: the Service's name, DNS name, type, addresses and ports. */
-export function searchText(service) {
-  return `${service.ns}/${service.name} ${service.name}.${service.ns}.svc.cluster.local. ${service.type} ${[...(service.ips ?? []), ...externalAddresses(service)].join(" ")} ${portsText(service)} ${service.health ?? ""} ${service.externalName ?? ""}`.toLowerCase();
+/** Whether a search finds a word in a Service's name, DNS name, type, addresses or ports. Parts that most Services share do not count. */
+export function hasWord(service, word) {
+  const text = `${service.ns}/${service.name} ${[...(service.ips ?? []), ...externalAddresses(service)].join(" ")} ${portsText(service)} ${service.health ?? ""} ${service.externalName ?? ""}`;
+  const isInDnsName = word.includes(".") && `${service.name}.${service.ns}.svc.cluster.local.`.includes(word);
+  return isInDnsName || word === service.type.toLowerCase() || text.toLowerCase().includes(word);
 }
 
 /** The keys of the Services that have an endpoint with this address. */

@@ -64,14 +64,14 @@ const FINDING_STEPS = [
   ["slices", ["LeftoverEndpoints"]],
   ["pods", ["AllEndpointsUnhealthy", "EndpointUnhealthy", "ListensOnLoopback", "LocalPolicyDrops", "MixedBackends"]],
   ["pods", ["EndpointsKept", "EndpointsOnSilentNode", "NetworkPolicyBlocks", "NoReadyEndpoint"]],
-  ["pods", ["NodeNotReady", "NodeUnknown", "NotListening", "PodsRestarting"]],
+  ["pods", ["NodeNotReady", "NodeUnknown", "NotListening", "PodsNotReady", "PodsRestarting"]],
   ["pods", ["ProbePortMissing", "ProbePortNotDeclared", "ProtocolMismatch", "TargetPortNotDeclared", "WaitsForItself"]],
 ];
 
 /** The findings that describe the endpoints of one moment, so that any change of the slices can make them wrong. */
 const MOMENTARY_FINDINGS = [
   ["AllEndpointsUnhealthy", "EndpointUnhealthy", "EndpointsDiffer", "HintsWithheld", "LocalPolicyDrops"],
-  ["NoEndpoints", "NoEndpointsOfFamily", "NoPods", "NoReadyEndpoint", "SlicesDiffer"],
+  ["NoEndpoints", "NoEndpointsOfFamily", "NoPods", "NoReadyEndpoint", "PodsNotReady", "SlicesDiffer"],
 ].flat();
 
 /**
@@ -80,9 +80,7 @@ const MOMENTARY_FINDINGS = [
  * @param {boolean} areCurrent Whether the check has seen the slices that are drawn.
  */
 export function drawnFindings(findings, areCurrent) {
-  // The picture marks each pod that is not ready.
-  const drawn = findings.filter((finding) => finding.code !== "PodsNotReady");
-  return drawn.filter((finding) => areCurrent || !MOMENTARY_FINDINGS.includes(finding.code ?? ""));
+  return findings.filter((finding) => areCurrent || !MOMENTARY_FINDINGS.includes(finding.code ?? ""));
 }
 
 /** @param {Finding} finding @returns {Step} */

@@ -1,6 +1,6 @@
 // The views of addresses and of node ports: a card for each range, one range as a map, and a table of all allocations.
 
-import { throttled, count, field, h, redraw } from "./dom.js";
+import { throttled, count, field, h, redraw, ticking } from "./dom.js";
 import { POOLS, explainButton, poolUrl } from "./explain.js";
 import { List, byValue } from "./list.js";
 import { CHOICES, RangeMap, fillBar, holderLinks, legend, stateOf, unchecked, whyButton } from "./map.js";
@@ -14,10 +14,11 @@ const SUBJECTS = {
 const RESOURCES = { ServiceCIDR: "servicecidrs", NodePortRange: "nodeportranges" };
 const STATES = { Ready: ["ready", "good"], NotReady: ["not ready", "bad"], Deleting: ["deleting", "bad"], Full: ["full", "bad"], StaticOnly: ["only on request", ""], Excluded: ["excluded", ""] };
 
-/** Says what the server could not read for these views, if anything. @param {string[]} views */
+/** Says how old the report is, and what the server could not read for these views. @param {string[]} views */
 export function gaps(views) {
   const kinds = [...new Set(views.flatMap(unchecked))];
   return [
+    h("p", { class: "muted" }, ticking(() => store.ranges.describeAge())),
     store.ranges.error && h("p", { class: "problem" }, `Not updated: ${store.ranges.error}`),
     kinds.length > 0 && h("details", null, h("summary", null, `Not checked: this process cannot read ${kinds.join(", ")}.`),
       kinds.map((kind) => h("p", { class: "muted" }, store.kinds[kind].why))),
@@ -40,7 +41,7 @@ export function entryList(label, empty) {
 export function zoneList() {
   return new List([
     { label: "From", class: "mono address", cell: ({ first }) => h("a", { href: `#/find/${/[.:]/.test(first) ? "address" : "port"}/${encodeURIComponent(first)}` }, first) },
-    { label: "To", class: "mono address until", cell: (zone) => zone.last },
+    { label: "To", class: "mono address", cell: (zone) => zone.last },
     { label: "Allocation", cell: (zone) => h("span", { class: "tag" }, CHOICES[zone.choice][0]) },
     { label: "Place", cell: (zone) => zone.message },
   ], { label: "Bands", empty: "No value is inside a range.", class: "zones-list", isFollowed: true });

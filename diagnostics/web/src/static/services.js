@@ -1,10 +1,10 @@
 // The latest outages, and the list of Services, with search, sorting, findings and endpoint counts.
 
-import { throttled, count, field, h, number, redraw } from "./dom.js";
+import { throttled, count, field, h, number, redraw, ticking } from "./dom.js";
 import { explainButton, objectLink, poolUrl } from "./explain.js";
-import { findingTag } from "./explained.js";
+import { findingTag, prose } from "./explained.js";
 import { List, byValue } from "./list.js";
-import { externalAddresses, parseAddress, portsText, searchText, servicesWithEndpoint, typedValue } from "./model.js";
+import { externalAddresses, hasWord, parseAddress, portsText, servicesWithEndpoint, typedValue } from "./model.js";
 import { OutagesCard } from "./outages.js";
 import { findPools } from "./pools.js";
 import { store } from "./store.js";
@@ -81,6 +81,7 @@ export class ServicesView {
     if (this.search.value) query.set("search", this.search.value);
     if (this.type.value) query.set("type", this.type.value);
     if (this.findingsOnly.checked) query.set("look", "1");
+    this.outages.element.hidden &&= query.has("search");
     this.go(`#/services${query.size ? `?${query}` : ""}`, true);
     this.update();
   }
@@ -94,7 +95,7 @@ export class ServicesView {
       { label: "External", class: "mono", sort: (row) => byAddress(externalAddresses(row.service)[0]), cell: ({ service }) => externalCell(service) },
       { label: "Ports", class: "mono", cell: ({ service }) => portsText(service).split(", ").map((port) => h("p", { class: "address" }, port)) },
       { label: "Endpoints", class: "address", sort: (row) => row.service.counts[0], cell: ({ service }) => (service.type === "ExternalName" ? null : endpointBar(service.counts)) },
-      { label: "Status", sort: rank, cell: ({ findings: [worst] }) => worst && findingTag(worst) },
+      { label: "Status", sort: rank, cell: ({ findings: [worst], notes }) => [worst, ...notes].map((finding) => finding && findingTag(finding)) },
       { label: "Why", class: "narrow", cell: ({ service }) => explainButton("services", service.ns, service.name) },
     ];
   }
@@ -104,23 +105,36 @@ export class ServicesView {
     const checked = store.findings.get();
     const words = this.search.value.toLowerCase().split(/\s+/).filter(Boolean).map((word) => typedValue(word) ?? word);
     const byEndpoint = words.map((word) => servicesWithEndpoint(store.rows.endpointslices, word));
-    const all = [...store.rows.services].map(([key, service]) => ({ key, service, findings: checked?.byService.get(key) ?? [] }));
-    const rows = all.filter(({ key, service, findings }) => {
+    const names = (finding, word) => `${finding.code} ${finding.severity}`.toLowerCase().includes(word);
+    const all = [...store.rows.services].map(([key, service]) => ({
+      key, service, findings: checked?.byService.get(key) ?? [],
+      // A note is shown only to a viewer who searches for it.
+      notes: checked?.notes.get(key)?.filter((note) => words.some((word) => names(note, word))) ?? [],
+    }));
+    const rows = all.filter(({ key, service, findings, notes }) => {
       if ((this.findingsOnly.checked && findings.length === 0) || (this.type.value && typeOf(service) !== this.type.value)) return false;
-      const text = words.length > 0 && `${searchText(service)} ${findings.map(({ code, severity }) => `${code} ${severity}`).join(" ").toLowerCase()}`;
-      return words.every((word, at) => text.includes(word) || byEndpoint[at].has(key));
+      return words.every((word, at) => hasWord(service, word) || [...findings, ...notes].some((finding) => names(finding, word)) || byEndpoint[at].has(key));
     });
-    rows.sort((a, b) => rank(a) - rank(b) || (a.key < b.key ? -1 : 1));
-    const shown = rows.length === all.length ? "" : `${number(rows.length)} shown of `;
+    const isExact = ({ key, service }) => words.includes(service.name) || words.includes(key);
+    rows.sort((a, b) => isExact(b) - isExact(a) || rank(a) - rank(b) || (a.key < b.key ? -1 : 1));
+    // Without a check, the absence of rows means nothing.
+    const awaitsCheck = !checked && rows.length === 0 && (this.findingsOnly.checked || words.length > 0);
+    const shown = rows.length === all.length || awaitsCheck ? "" : `${number(rows.length)} shown of `;
     const withFindings = all.filter((row) => row.findings.length > 0).length;
     const verdict = withFindings > 0 ? h("span", { class: "problem" }, `; ${number(withFindings)} with findings`) : !checked && "; not checked yet";
     const pools = words.length === 1 ? findPools(words[0]).slice(0, MAX_POOLS) : [];
-    redraw(this.summary, h("p", { role: "status" }, store.reading ? "Loading…" : [`${shown}${count(all.length, "Service")}`, verdict, "."]),
+    const details = (title, entries) => entries?.length > 0 && h("details", null, h("summary", null, title),
+      entries.map(({ kind, why, means }) => h("p", null, h("strong", null, `${kind}: `), prose(`${why}; ${means}.`))));
+    // The age is outside the status, so that screen readers do not announce it every second.
+    redraw(this.summary, h("p", null, h("span", { role: "status" }, store.reading ? "Loading…" : [`${shown}${count(all.length, "Service")}`, verdict, "."]),
+      " ", ticking(() => store.findings.describeAge())),
       store.findings.error && h("p", { class: "problem" }, `The findings are not updated: ${store.findings.error}`),
-      checked?.unknown.length > 0 && h("details", null, h("summary", null, `Not checked: ${checked.unknown.map((gap) => gap.kind).join(", ")}`),
-        checked.unknown.map(({ kind, why, means }) => h("p", null, `${kind}: ${why}; ${means}.`))),
+      details(`Not checked: ${checked?.gaps.map((gap) => gap.kind).join(", ")}`, checked?.gaps),
+      details("If a Service still fails: what to test next", checked?.advice),
       pools.map(({ kind, name }) => h("p", null, h("a", { href: poolUrl(kind, name) }, `Open the ${kind} ${name}`))));
-    this.list.nothing.textContent = store.reading ? "Loading…" : words.length > 0 ? `No Service matches “${this.search.value}”. ${EXPECTED}` : "No matching Services.";
+    const noMatch = words.length > 0 ? `No Service matches “${this.search.value}”. ${EXPECTED}` : "No matching Services.";
+    const noCheck = store.findings.error || store.isStale ? "The Services could not be checked, so their findings are unknown." : "Checking…";
+    this.list.nothing.textContent = store.reading ? "Loading…" : awaitsCheck ? noCheck : noMatch;
     this.list.show(rows);
   }
 }

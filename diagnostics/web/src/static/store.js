@@ -1,5 +1,6 @@
 // The client-side cache of the server's data: a full load of all rows, then incremental changes and log lines.
 
+import { age } from "./dom.js";
 import { layOut } from "./model.js";
 
 const KINDS = ["services", "endpointslices", "nodes", "servicepools", "loadbalancerpools", "ipaddresspools"];
@@ -13,6 +14,8 @@ const REPORT_PAUSE = 500;
 const MAX_SILENCE = 12000;
 /** The header and the storage key of the session. Unlike a cookie, the storage is not shared with other ports of the host. */
 const SESSION = "Page-Session";
+/** The header with the age of a report, in milliseconds. */
+const AGE = "Page-Age-Ms";
 const UNREACHABLE = "the server cannot be reached";
 
 /** Sends a request with the session. On failure, it throws an error with the server's message and the status code. */
@@ -41,24 +44,33 @@ class Report {
   /** @type {any} */
   value = null;
   error = null;
+  /** Whether `value` is the server's last report from before this page asked. It is shown until a new one arrives. */
+  isInherited = false;
+  #checkedAt = null;
   #isExpired = true;
   #loading = null;
   #timer = null;
 
+  /** `load` gets a function that fetches the report, and returns `value`. */
   constructor(store, path, load) {
     Object.assign(this, { store, path, load });
   }
 
   /** Returns the last result, and starts to load a new one if it is out of date. */
-  get() {
-    if (this.#isExpired && !this.#loading && !this.store.reading && !this.store.isStale) this.#loading = this.#reload();
+  get(acceptsLast = this.value === null) {
+    if (this.#isExpired && !this.#loading && !this.store.reading && !this.store.isStale) this.#loading = this.#reload(acceptsLast);
     return this.value;
+  }
+
+  /** Says how old `value` is, in a sentence. */
+  describeAge() {
+    return this.#checkedAt === null ? "" : `Checked ${age(this.#checkedAt)} ago.`;
   }
 
   /** Waits for a result that includes all changes until now. */
   async fresh() {
     await this.#loading;
-    this.get();
+    this.get(false);
     await this.#loading;
     return this.value;
   }
@@ -67,13 +79,23 @@ class Report {
     this.#isExpired = true;
   }
 
-  async #reload() {
+  async #reload(acceptsLast) {
     this.#isExpired = false;
     clearTimeout(this.#timer);
     await this.pause;
     try {
-      const value = await this.load();
-      if (!this.store.isStale) [this.value, this.error] = [value, null];
+      const sentAt = Date.now();
+      let checkedAt = sentAt;
+      const value = await this.load(async () => {
+        const response = await request(acceptsLast ? `${this.path}?last=true` : this.path);
+        checkedAt = Date.now() - Number(response.headers.get(AGE));
+        return response.json();
+      });
+      if (!this.store.isStale) {
+        [this.value, this.error, this.#checkedAt] = [value, null, checkedAt];
+        this.isInherited = acceptsLast && checkedAt < sentAt;
+        this.#isExpired ||= this.isInherited;
+      }
     } catch (error) {
       if (error.status && !this.store.isStale) this.error = error.message;
     }
@@ -94,17 +116,15 @@ class Store extends EventTarget {
   about = { title: "" };
   lines = [];
   state = "connecting";
-  ranges = new Report(this, "ranges", async () => layOut(await fetchJson("ranges")));
-  /** The problems and warnings of each Service, worst first, and the rows of the EndpointSlices when the check began. */
-  findings = new Report(this, "findings", async () => {
+  ranges = new Report(this, "ranges", async (fetchReport) => layOut(await fetchReport()));
+  /** The problems and warnings of each Service, worst first, its notes, and the rows of the EndpointSlices when the check began. */
+  findings = new Report(this, "findings", async (fetchReport) => {
     const slices = [...this.rows.endpointslices.values()];
-    const { findings, unknown } = await fetchJson("findings");
-    const byService = new Map();
-    for (const finding of findings.filter(({ kind, severity }) => kind === "Service" && severity !== "Note")) {
-      const key = `${finding.namespace}/${finding.name}`;
-      byService.set(key, [...(byService.get(key) ?? []), finding]);
-    }
-    return { byService, unknown, slices };
+    const { findings, unknown, nextSteps } = await fetchReport();
+    const byService = (areNotes) => Map.groupBy(findings.filter(({ kind, severity }) => kind === "Service" && (severity === "Note") === areNotes),
+      ({ namespace, name }) => `${namespace}/${name}`);
+    const { gaps = [], advice = [] } = Object.groupBy(unknown, ({ kind }) => (nextSteps.includes(kind) ? "advice" : "gaps"));
+    return { byService: byService(false), notes: byService(true), gaps, advice, slices };
   });
   #version = -1;
   #retry = 1000;
