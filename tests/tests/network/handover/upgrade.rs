@@ -63,6 +63,21 @@ async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
     assert_eq!(from_client(NODE_PORT).is_some(), is_node_port_reachable, "{rules}");
 }
 
+/// The image of release 0.11.0 had no iptables programs, so its proxy wrote nothing to a legacy firewall.
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_proxy_that_gains_the_legacy_programs_does_not_bypass_a_ban() {
+    let node = Node::start().await;
+    sh("iptables-legacy -N KUBE-KUBELET-CANARY; iptables-legacy -A FORWARD -s 192.0.2.2 -j REJECT");
+    let mut old = node.spawn("env", &format!("PATH=/nonexistent {BINARY} proxy"));
+    until_logged(&mut old, SERVING).await;
+    old.terminate().await.unwrap();
+    let _new = node.start_our_proxy("").await;
+    assert_eq!(from_client(NODE_PORT), None);
+    sh("iptables-legacy -D FORWARD -s 192.0.2.2 -j REJECT; iptables-legacy -P FORWARD DROP");
+    assert!(from_client(NODE_PORT).is_some());
+}
+
 /// `SCM_OLD_BINARY` names the binary of a release to upgrade from, in mode `iptables`. If it is unset, the test upgrades from the current
 /// build in mode `nftables`, whose NAT chains have other priorities.
 #[rstest]

@@ -20,12 +20,11 @@ const CANNOT_DROP_INVALID: &str = "cannot add the rule of KUBE-FORWARD that drop
 
 /// The state of the two chains.
 ///
-/// A node that was served from the table `kube-proxy` may have been running without a chain. A new jump to that chain must go below the
-/// existing rules. At the top, the jump would bypass the bans and network policies that are in force.
+/// A node that was served from the table `kube-proxy` may have been running without the chains: in mode `nftables`, or without the programs
+/// of its variant of iptables. A new jump must then go below the existing rules. At the top, it would bypass the bans and network policies
+/// that are in force.
 pub(super) struct Firewall {
-    /// Whether the node was served without `KUBE-FORWARD`: in mode `nftables`, or by a proxy that did not write the chain.
-    appends_forward_jump: bool,
-    /// The families that may have been served without `KUBE-NODEPORTS`, until that chain has been written.
+    /// The families that may have been served without the chains, until those have been written.
     upgraded_families: Vec<Family>,
     /// The health check node ports at the last write.
     health_ports: HashMap<ServiceKey, Vec<(Family, u16)>>,
@@ -36,14 +35,9 @@ pub(super) struct Firewall {
 impl Firewall {
     /// Call this before the first sync, which changes the table that the previous proxy left.
     pub(super) fn new(families: &[Family]) -> Self {
-        let has = |family, chain| migrate::has_chain(family, TABLE, chain);
-        let upgraded_families: Vec<Family> =
-            families.iter().copied().filter(|family| has(*family, "nat-prerouting")).collect();
+        let was_served = |family: &Family| migrate::has_chain(*family, TABLE, "nat-prerouting");
         Self {
-            appends_forward_jump: upgraded_families
-                .iter()
-                .any(|family| !has(*family, "early/nat-prerouting")),
-            upgraded_families,
+            upgraded_families: families.iter().copied().filter(was_served).collect(),
             health_ports: HashMap::new(),
             has_failed: false,
         }
@@ -98,12 +92,9 @@ impl Agent {
         {
             let table = FilterTable::new(family, self.settings.iptables);
             let drops_invalid = drops_invalid && !table.may_be_the_wrong_variant().await;
-            let forward = FilterChain::Forward { mark, drops_invalid };
-            for (chain, is_upgrade) in [
-                (forward, is_startup && firewall.appends_forward_jump),
-                (firewall.node_ports_chain(family), firewall.upgraded_families.contains(&family)),
-            ] {
-                let placement = if is_upgrade { Placement::BelowBans } else { Placement::Top };
+            let is_upgrade = firewall.upgraded_families.contains(&family);
+            let placement = if is_upgrade { Placement::BelowBans } else { Placement::Top };
+            for chain in [FilterChain::Forward { mark, drops_invalid }, firewall.node_ports_chain(family)] {
                 let mut result = table.maintain(&chain, placement, is_startup).await;
                 if result.is_err() && matches!(chain, FilterChain::Forward { drops_invalid: true, .. }) {
                     // The firewall must accept Service traffic even without that rule.
