@@ -20,7 +20,6 @@ use service_api::address::Family;
 use tokio::{net::UnixListener, runtime::Handle, task::JoinHandle, time::timeout_at};
 
 use crate::{
-    agent::Settings,
     config::{Backend, Mode},
     iptables::IptablesVariant,
     migrate, names,
@@ -105,20 +104,28 @@ pub(crate) struct Handover {
 
 impl Handover {
     /// The searches for kube-proxy run on `runtime`, so that a long sync does not delay them.
-    pub(crate) fn new(settings: &Settings, runtime: Handle) -> Self {
+    pub(crate) fn new(
+        proxy_name: Option<String>,
+        families: &[Family],
+        backend: Backend,
+        iptables: IptablesVariant,
+        needs_mode: bool,
+        search: Search,
+        runtime: Handle,
+    ) -> Self {
         let mut handover = Self {
             role: Role::Starting,
             since: Instant::now(),
-            proxy_name: settings.proxy_name.clone(),
-            families: settings.families.clone(),
+            proxy_name,
+            families: families.to_vec(),
             used_families: None,
-            backend: settings.backend,
-            iptables: settings.iptables,
-            needs_mode: settings.needs_mode(),
+            backend,
+            iptables,
+            needs_mode,
             lock: None,
             ignores_lock: false,
-            detector: Detector::new(&settings.families, settings.backend),
-            search: Search::new(settings.health, settings.metrics),
+            detector: Detector::new(families, backend),
+            search,
             runtime,
             search_task: None,
             kube_proxy: None,

@@ -55,8 +55,8 @@ impl Replacement<'_> {
             {
                 warnings.push(format!(
                     "Calico has chains in iptables, but Calico's data plane Auto changes to nftables when it finds this proxy's table \
-                     kube-proxy; to keep iptables, set nftablesMode to Disabled in the FelixConfiguration before the takeover, or use \
-                     --backend=iptables; {WARNING_PERSISTS}"
+                     kube-proxy; to keep iptables, first set linuxDataplane to Iptables in the operator's Installation, or without \
+                     the operator, nftablesMode to Disabled in the FelixConfiguration; {WARNING_PERSISTS}"
                 ));
             }
         }

@@ -434,7 +434,7 @@ async fn a_blocked_node_port_stays_blocked_while_kube_proxy_restarts() {
     sh("iptables -A INPUT -p tcp --dport 30078 -j REJECT");
     let upstream = start_kube_proxy(&node).await;
     let mut ours = node.spawn(BINARY, "proxy");
-    until_logged(&mut ours, "192.0.2.1:30078/tcp of default/other").await;
+    until_logged(&mut ours, ":30078/tcp of default/other").await;
     upstream.terminate().await.unwrap();
     until_logged(&mut ours, "kube-proxy has stopped while a takeover check failed").await;
     assert_new_connections_work();

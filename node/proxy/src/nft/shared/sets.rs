@@ -7,7 +7,7 @@ use crate::{names::Name, nft::model::Key};
 
 /// The key of a Service port's set of clients: a client's address and the ID of its endpoint.
 pub(crate) const CLIENT_KEY: &[Field] = &[Field::Source, Field::Number];
-/// The maximum number of elements in such a set. The kernel allocates memory only as clients arrive.
+/// The maximum number of elements in such a set. Its low 16 bits must be zero, because the kernel allocates that many buckets in advance.
 pub(crate) const MAX_CLIENTS: u32 = 1 << 20;
 
 /// How a frontend is recognised.
