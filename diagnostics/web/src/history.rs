@@ -100,7 +100,7 @@ pub(crate) struct Outages {
 
 /// Lists the outages of all Services. Those that are still down come first.
 pub(crate) fn outages(excerpt: &Excerpt, has_all_rows: bool, now: Millis) -> Outages {
-    let mut log = OutageLog::with_suspicions();
+    let mut log = OutageLog::default();
     let mut summary = OutageSummary::default();
     let (mut lacks_nodes, mut leader) = (false, None);
     for line in excerpt.decoded() {

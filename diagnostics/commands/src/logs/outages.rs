@@ -111,7 +111,7 @@ impl<W: Write> Outages<W> {
             holders: BTreeSet::new(),
             start: Start::default(),
             has_match: false,
-            log: OutageLog::with_suspicions(),
+            log: OutageLog::default(),
             summary: OutageSummary::default(),
             json_prefix,
             is_wide,

@@ -37,13 +37,12 @@ pub struct Coverage {
     pub is_interrupted: bool,
 }
 
-/// Reads the lines about all Services.
+/// Reads the lines about all Services. It also returns periods of the class [`Suspicion`](super::Class::Suspicion), which are not outages.
 #[derive(Clone, Debug, Default)]
 pub struct OutageLog {
     terms: Terms,
     services: BTreeMap<(String, String), ServiceLog>,
     has_slices: bool,
-    returns_suspicions: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -92,19 +91,13 @@ impl ServiceLog {
 }
 
 impl OutageLog {
-    /// Creates a log that also returns periods of the class [`Suspicion`](super::Class::Suspicion), which are not outages.
-    #[must_use]
-    pub fn with_suspicions() -> Self {
-        Self { returns_suspicions: true, ..Self::default() }
-    }
-
     /// Reads the next line, and returns the outages that it ends. Pass the lines about other objects too.
     pub fn push(&mut self, line: &LogLine<'_>) -> Vec<ServiceOutage> {
         let time = self.terms.observe(line);
         self.has_slices |= matches!(line.message, STARTED | WATCHING);
         let effect = Effect::read(line);
-        let is_relevant = !matches!(effect, Effect::None)
-            || (self.returns_suspicions && matches!(line.message, PORT_UNDECLARED | PORT_SUSPICION_ENDED));
+        let is_relevant =
+            !matches!(effect, Effect::None) || matches!(line.message, PORT_UNDECLARED | PORT_SUSPICION_ENDED);
         let (true, Some(namespace), Some(service)) =
             (is_relevant, line.field("namespace"), line.field("service"))
         else {

@@ -123,10 +123,6 @@ pub struct OutageSummary {
 /// The result of an [`OutageSummary`].
 #[derive(Debug, Serialize)]
 pub struct OutageList {
-    /// The number of Services that were down, with or without a fault.
-    pub down: usize,
-    /// The number of Services that were deleted.
-    pub deleted: usize,
     /// The number of new Services that only waited briefly for their first pod. They have no row.
     pub routine: usize,
     /// The number of Services for which the log has only the end of what may have been a routine start. They have no row either.
@@ -222,10 +218,6 @@ impl OutageSummary {
         for (service, (group, tally)) in std::mem::take(&mut self.faultless) {
             self.insert(group, service, tally);
         }
-        let (down, deleted) = (
-            self.count(&[Class::Fault, Class::LostPods, Class::Unexplained, Class::Idle]),
-            self.count(&[Class::Deleted]),
-        );
         let (headline, mut rows) = (self.headline(), Vec::new());
         let shared: Vec<_> =
             self.groups.extract_if(.., |(_, shared), _| *shared != Shared::Nothing).collect();
@@ -244,8 +236,6 @@ impl OutageSummary {
         rows.sort_by_key(|(recency, row)| (row.class, Reverse(*recency)));
         let possibly_routine = self.routine.iter().filter(|(_, is_cut)| *is_cut).count();
         OutageList {
-            down,
-            deleted,
             routine: self.routine.len() - possibly_routine,
             possibly_routine,
             headline,

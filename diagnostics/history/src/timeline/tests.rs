@@ -595,7 +595,7 @@ fn outages_in(lines: &str) -> (String, Vec<ServiceOutage>) {
     ] {
         log = log.replace(short, long);
     }
-    let mut all = OutageLog::with_suspicions();
+    let mut all = OutageLog::default();
     let mut listed = Vec::new();
     for_each_line(&log, |line| listed.extend(all.push(line)));
     listed.extend(all.finish(None).0);

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use service_controller::report::format::{INTERRUPTED, WATCHING};
 use service_history::logs::{Line, find_lines};
-use service_history::timeline::{Builder, Millis, Outage, OutageLog, Timeline};
+use service_history::timeline::{Builder, Class, Millis, Outage, OutageLog, Timeline};
 use service_tests::eventually::eventually;
 use service_tests::servers::account::Account;
 use service_tests::servers::api_server::{ApiServer, ServerChoice, ranges};
@@ -164,7 +164,9 @@ impl Log {
         let mut log = OutageLog::default();
         let ended: Vec<_> = self.lines.iter().flat_map(|line| log.push(&log_line(0, line))).collect();
         let mut outages = BTreeMap::<_, Vec<_>>::new();
-        for found in ended.into_iter().chain(log.finish(self.now).0) {
+        for found in
+            ended.into_iter().chain(log.finish(self.now).0).filter(|one| one.outage.class != Class::Suspicion)
+        {
             outages.entry(found.service).or_default().push(found.outage);
         }
         outages
