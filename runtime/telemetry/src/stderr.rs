@@ -102,3 +102,26 @@ impl Write for Output {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// The queue and the hook belong to the process, so the test runs itself in a child.
+    #[test]
+    fn a_panic_is_printed_after_all_earlier_lines() {
+        let lines = "a line\n".repeat(100);
+        if std::env::var_os("IS_CHILD").is_some() {
+            start_queue();
+            lines.split_inclusive('\n').for_each(print);
+            panic!("the end");
+        }
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        let output =
+            child.arg("a_panic_is_printed_after_all_earlier_lines").env("IS_CHILD", "1").output().unwrap();
+        let log = String::from_utf8(output.stderr).unwrap();
+        assert!(log.strip_prefix(&lines).is_some_and(|rest| rest.contains("the end")), "{log}");
+    }
+}
