@@ -122,8 +122,20 @@ impl Process {
         self.child.id()
     }
 
-    /// Returns the output that the process has written so far.
+    /// Returns the output that the process has written so far. A daemon writes its log on another thread, so this first waits until that
+    /// thread is idle.
     pub fn output(&self) -> String {
+        let is_logging = || {
+            let threads = self.child.id().and_then(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
+            let mut states = threads
+                .into_iter()
+                .flatten()
+                .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+            states.any(|state| state.contains("(log) R") || state.contains("(log) D"))
+        };
+        for _ in (0..1000).take_while(|_| is_logging()) {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
         std::fs::read_to_string(&self.log).unwrap_or_else(|error| format!("(no output: {error})"))
     }
 
