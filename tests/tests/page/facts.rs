@@ -99,9 +99,11 @@ async fn the_web_ui_shows_the_facts_of_the_commands() {
         let shown = items(&overview["ranges"])
             .find(|shown| shown["span"] == range["cidr"] || shown["span"] == range["ports"])
             .unwrap();
-        let [lower, upper] =
-            ["lower", "upper"].map(|band| ["used", "free"].map(|count| range[band][count].as_u64().unwrap()));
-        let count = |used: u64, free: u64| json!({"used": used, "size": (used + free).to_string()});
+        let [lower, upper] = ["lower", "upper"].map(|band| {
+            let [used, free] = ["used", "free"].map(|count| range[band][count].as_u64().unwrap());
+            [used, used + free + range[band]["withheld"].as_u64().unwrap_or(0)]
+        });
+        let count = |used: u64, size: u64| json!({"used": used, "size": size.to_string()});
         assert_eq!(
             (&shown["lower"], &shown["total"]),
             (&count(lower[0], lower[1]), &count(lower[0] + upper[0], lower[1] + upper[1]))

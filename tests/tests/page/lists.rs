@@ -1,6 +1,7 @@
 //! Tests in Chromium that the lists say only what was checked and when, that searches find what is meant, and that they work on a phone.
 
 use serde_json::{Value, json};
+use service_tests::servers::lab::SERVICE_CIDRS;
 
 use crate::viewer::{PODS, Viewer};
 
@@ -148,5 +149,36 @@ async fn on_a_phone_cells_have_names_and_a_tapped_port_shows_its_details() {
     viewer.until_text(".panel h3", "30001").await;
     viewer.until("document.querySelector('.panel').getBoundingClientRect().bottom <= innerHeight + 1").await;
     viewer.screenshot("phone-port").await;
+    viewer.finish().await;
+}
+
+#[tokio::test]
+#[ignore = "needs chromedriver"]
+async fn the_addresses_are_found_by_what_their_table_shows() {
+    let viewer = Viewer::start(&[]).await;
+    let cidr = json!({"metadata": {"name": "extra"}, "spec": {"cidrs": ["fd00:200::/112"]}});
+    viewer.send("POST", SERVICE_CIDRS, &cidr).await;
+    viewer.open().await;
+    viewer
+        .create_service(
+            "six",
+            &json!({"ipFamilies": ["IPv6"], "clusterIP": "fd00:200::a", "ports": [{"port": 80}]}),
+        )
+        .await;
+    viewer.create_service("outer", &json!({"externalIPs": ["192.0.2.7"], "ports": [{"port": 80}]})).await;
+    viewer.navigate("#/addresses").await;
+    viewer.until_text(".holders-list", "192.0.2.7").await;
+    viewer.submit("#find-addresses", "192.0.2.7").await;
+    viewer.until_text(".find [role=status]", "is used by:default/outer external IP").await;
+    for (width, name) in [(1280, "external-ip"), (390, "external-ip-phone")] {
+        viewer.browser.set_viewport(width, 900, false).await.unwrap();
+        viewer.screenshot(name).await;
+    }
+    let values = "[...document.querySelectorAll('.holders-list [data-label=Value]')].map((cell) => cell.textContent).join()";
+    for (word, found) in [("extra", "fd00:200::a"), ("null", ""), ("FD00:0200:0:0:0:0:0:000A", "fd00:200::a")]
+    {
+        type_into(&viewer, "#filter-addresses", word).await;
+        viewer.until(&format!("{values} === '{found}'")).await;
+    }
     viewer.finish().await;
 }

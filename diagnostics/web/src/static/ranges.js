@@ -84,12 +84,14 @@ export class RangesView {
 
   #finder() {
     const input = h("input", { type: "search", id: `find-${this.name}`, autocomplete: "off", spellcheck: "false", placeholder: this.subject.example });
-    const result = h("span", { class: "problem", role: "status" });
+    const result = h("div", { role: "status" });
     const find = (event) => {
       event.preventDefault();
       const value = typedValue(input.value.trim());
       const url = value && locate(store.ranges.value, value);
-      result.textContent = url ? "" : value ? `${value} is not in any range` : `Expected ${this.subject.expected}`;
+      const entry = store.ranges.value.entries.find((one) => one.value === value && one.holders);
+      const miss = h("p", { class: "problem" }, value ? `${value} is not in any range` : `Expected ${this.subject.expected}`);
+      redraw(result, !url && (entry ? [h("p", null, `${value} is outside the ranges, and is used by:`), holderLinks(entry)] : miss));
       if (url) this.go(url);
     };
     return h("form", { class: "find", onsubmit: find }, field(this.subject.find, input), h("button", { type: "submit" }, "Find"), result);
@@ -109,8 +111,8 @@ export class RangesView {
     redraw(this.cards, spaces.map((space) => this.#card(space)));
     this.mapPart.hidden = !this.space;
     this.notice.textContent = wanted || !this.route.has("range") ? "" : `The range ${this.route.get("range")} does not exist, so another one is shown.`;
-    const words = this.filter.value.toLowerCase().split(/\s+/).filter(Boolean);
-    const text = ({ value, holders, withheld, problems }) => JSON.stringify([value, holders?.map(Object.values), withheld, problems]).toLowerCase();
+    const words = this.filter.value.toLowerCase().split(/\s+/).filter(Boolean).map((word) => typedValue(word) ?? word);
+    const text = ({ value, holders, space, withheld, problems }) => [value, holders?.map(Object.values), space?.name, withheld, problems].flat(2).join(" ").toLowerCase();
     this.list.show(entries.filter((entry) => (entry.problems || !this.problemsOnly.checked) && words.every((word) => text(entry).includes(word))));
     if (this.space) this.#drawMap(wanted ? this.route : new URLSearchParams());
   }
