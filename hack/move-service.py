@@ -14,6 +14,7 @@ import time
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from itertools import takewhile
 from typing import Any
+from urllib.parse import urlsplit
 
 Object = dict[str, Any]
 Network = IPv4Network | IPv6Network
@@ -22,7 +23,10 @@ Network = IPv4Network | IPv6Network
 SAVED = "service-control-plane.io/before-move"
 # This label marks the temporary objects. Its value is the name of the Service that moved.
 TEMPORARY = "service-control-plane.io/old-address-of"
-SERVICE_NAME = "kubernetes.io/service-name"
+EXPORT = "service-control-plane.io/export"
+ASSIGNED = "service-control-plane.io/AddressAssigned"
+PINS = ("service-control-plane.io/load-balancer-ips", "metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs")
+SERVICE_NAME =  "kubernetes.io/service-name"
 ADDRESS_FIELDS = ("clusterIP", "clusterIPs")
 ROUTING_FIELDS = (
     "selector",
@@ -191,6 +195,71 @@ def check_addresses(service: Object, state: Object, pools: list[Object], old: Ne
                 raise MoveError(f"{released} would cool down; remove it from ServicePool {pool['metadata']['name']} first")
 
 
+def check_export(service: Object, pools: list[Object]) -> None:
+    for pool in pools:
+        if (scope := pool["metadata"].get("labels", {}).get(EXPORT)) and reserved_values(service, [pool]):
+            raise MoveError(
+                f"the exported ServicePool {pool['metadata']['name']} holds its values; "
+                f"run `kubectl delete servicepools -l {EXPORT}={scope}`, and export again after the move"
+            )
+
+
+def covers(rule: Object, group: str, resource: str) -> bool:
+    wanted = {"apiGroups": {group}, "resources": {resource, f"{resource}/*", "*/*"}, "operations": {"CREATE", "UPDATE"}}
+    return rule.get("scope") != "Cluster" and all(set(rule.get(field, [])) & (names | {"*"}) for field, names in wanted.items())
+
+
+def is_backend(service: Object, client: Object) -> bool:
+    if "service" in client:
+        return key({"metadata": client["service"]}) == key(service)
+    host, metadata = urlsplit(client["url"]).hostname or "", service["metadata"]
+    return host in service["spec"]["clusterIPs"] or host.split(".")[:3] == [metadata["name"], metadata["namespace"], "svc"]
+
+
+def check_webhooks(service: Object, temporary: Object) -> None:
+    """A webhook cannot be reached while its Service is an ExternalName, so it must not be needed for the remaining writes."""
+    namespace = kubectl("get", "namespace", service["metadata"]["namespace"])
+    for configuration in kubectl("get", "mutatingwebhookconfigurations,validatingwebhookconfigurations")["items"]:
+        for webhook in configuration.get("webhooks", []):
+            if (
+                is_backend(service, webhook["clientConfig"])
+                and webhook["failurePolicy"] == "Fail"
+                and any(covers(rule, "", "services") for rule in webhook.get("rules", []))
+                and selects(webhook["namespaceSelector"], namespace)
+                and any(selects(webhook["objectSelector"], target) for target in (service, {"metadata": temporary}))
+            ):
+                raise MoveError(
+                    f"it serves the webhook {webhook['name']} of {configuration['kind']} {configuration['metadata']['name']}, which would "
+                    "reject the rest of the move; set that webhook's failurePolicy to Ignore until the Service has moved"
+                )
+
+
+def assignment(service: Object) -> Object:
+    """The condition that our load balancer has set, if any."""
+    return next((item for item in service.get("status", {}).get("conditions", []) if item["type"] == ASSIGNED), {})
+
+
+def external_addresses(service: Object) -> list[str]:
+    """The addresses that our load balancer has given to the Service."""
+    entries = service.get("status", {}).get("loadBalancer", {}).get("ingress", [])
+    return sorted(entry["ip"] for entry in entries if "ip" in entry and assignment(service).get("status") == "True")
+
+
+def check_external(service: Object) -> None:
+    """The load balancer releases the addresses while the Service is an ExternalName. Something must bring them back."""
+    addresses, metadata = external_addresses(service), service["metadata"]
+    pools = kubectl("get", "loadbalancerpools")["items"] if addresses else []
+    if all(address in reserved_values(service, pools) for address in addresses):
+        return
+    requests = [metadata.get("annotations", {}).get(name, "") for name in PINS] + [service["spec"].get("loadBalancerIP", "")]
+    if not set(addresses) <= {str(ip_address(text.strip())) for text in ",".join(requests).split(",") if text.strip()}:
+        pin = f"kubectl annotate service {metadata['name']} -n {metadata['namespace']} {PINS[0]}={','.join(addresses)}"
+        raise MoveError(f"it could lose its external address; pin that with `{pin}`")
+    for other in kubectl("get", "services", "--all-namespaces")["items"]:
+        if assignment(other).get("reason") in ("PoolFull", "AddressInUse") and key(other) != key(service):
+            raise MoveError(f"{key(other)} waits for an address, and could take {addresses[0]}; reserve it in its LoadBalancerPool")
+
+
 def check_quotas(service: Object) -> None:
     """A quota that has been lowered below its usage would not give the node ports or the load balancer back."""
     needed = {"NodePort": ["services.nodeports"], "LoadBalancer": ["services.nodeports", "services.loadbalancers"]}
@@ -225,9 +294,12 @@ def try_create(metadata: Object, spec: Object, *harmless: str) -> None:
 def check(service: Object, state: Object, old: Network, domain: str) -> None:
     """Raises an error if a step would be rejected. Later, the old address would already have been released."""
     pools = kubectl("get", "servicepools")["items"]
-    check_addresses(service, state, pools, old)
-    check_quotas(service)
     temporary = temporary_metadata(service, state)
+    check_export(service, pools)
+    check_addresses(service, state, pools, old)
+    check_external(service)
+    check_quotas(service)
+    check_webhooks(service, temporary)
     replace_spec(service, alias_spec(state, temporary, domain), "--dry-run=server")
     try_create(temporary, old_address_spec(state))
     # A copy stands in for the restored Service. Unlike the Service, it has no reservations, and needs a quota of its own.
@@ -257,33 +329,69 @@ def replace_spec(service: Object, spec: Object, *flags: str) -> Object:
     return patch(service, "json", [unchanged, {"op": "replace", "path": "/spec", "value": spec}], *flags)
 
 
+def with_node_ports(spec: Object, saved: Object) -> Object:
+    """Gives the ports of a Service that someone has repaired by hand their saved node ports."""
+    earlier = {(port["port"], port["protocol"]): port["nodePort"] for port in saved["ports"] if "nodePort" in port}
+    ports = [port | ({"nodePort": earlier[at]} if (at := (port["port"], port["protocol"])) in earlier else {}) for port in spec["ports"]]
+    return without(spec, "externalName") | {"ports": ports}
+
+
+def lost_values(service: Object, state: Object) -> list[str]:
+    """What the Service should have after its move, but lacks."""
+
+    def values(spec: Object) -> set[Any]:
+        return {*spec.get("clusterIPs", []), spec.get("healthCheckNodePort"), *(port.get("nodePort") for port in spec.get("ports", []))}
+
+    wanted = values(new_address_spec(state)) | set(state.get("external", []))
+    return sorted(map(str, wanted - values(service["spec"]) - set(external_addresses(service)) - {None}))
+
+
+def has_begun(service: Object, state: Object) -> bool:
+    """Whether the Service has released its old addresses."""
+    return bool(service["spec"].get("clusterIPs") != state["spec"]["clusterIPs"])
+
+
 def plan(service: Object, old: Network, address: str | None, domain: str) -> Object:
     """Returns the state of a new move, which has been checked, or that of an interrupted one. This changes nothing."""
-    spec, state = service["spec"], saved_state(service)
-    if state and not addresses_in(spec, old):
-        return state | {"to": address or state["to"]}
-    owners = state["managedFields"] if state else service["metadata"].get("managedFields")
-    state = {"spec": spec, "managedFields": owners, "released": released_addresses(spec, old, address), "to": address}
+    spec, saved = service["spec"], saved_state(service)
+    if saved and has_begun(service, saved):
+        return saved | {"to": address or saved["to"]}
+    state = {
+        "spec": with_node_ports(spec, saved["spec"]) if saved else spec,
+        "managedFields": saved["managedFields"] if saved else service["metadata"].get("managedFields"),
+        "external": (saved or {}).get("external") or external_addresses(service),
+        "released": released_addresses(spec, old, address),
+        "to": address,
+    }
     check(service, state, old, domain)
     return state
 
 
 def move(service: Object, state: Object, domain: str) -> Object:
     """Does the steps that remain, and returns the moved Service."""
-    temporary = temporary_metadata(service, state)
-    if service["spec"] == state["spec"]:
+    temporary, name, namespace = temporary_metadata(service, state), service["metadata"]["name"], service["metadata"]["namespace"]
+    if not has_begun(service, state):
         if not service["spec"].get("selector"):
             copy_slices(service, temporary)
         patch(service, "merge", {"metadata": {"annotations": {SAVED: json.dumps(state)}}})
         service = replace_spec(service, alias_spec(state, temporary, domain))
         needs_temporary = True
     else:
-        needs_temporary = not kubectl("get", "service", temporary["name"], "-n", temporary["namespace"], "--ignore-not-found")
+        needs_temporary = not kubectl("get", "service", temporary["name"], "-n", namespace, "--ignore-not-found")
 
+    if needs_temporary:
+        kubectl("create", body=new_service(temporary, old_address_spec(state)))
     if service["spec"]["type"] == "ExternalName":
-        if needs_temporary:
-            kubectl("create", body=new_service(temporary, old_address_spec(state)))
         service = replace_spec(service, new_address_spec(state))
+    elif (restored := with_node_ports(service["spec"], state["spec"])) != service["spec"]:
+        service = replace_spec(service, restored)
+
+    deadline = time.monotonic() + RETRY_SECONDS
+    while state.get("external") and external_addresses(service) != state["external"] and time.monotonic() < deadline:
+        time.sleep(0.1)
+        service = kubectl("get", "service", name, "-n", namespace)
+    if lost := lost_values(service, state):
+        raise MoveError(f"it has lost {', '.join(lost)}; give that back, or remove the annotation {SAVED}, which has its earlier spec")
     # The fields get their owners back, so that the next server-side apply does not conflict with this script.
     return patch(service, "merge", {"metadata": {"annotations": {SAVED: None}, "managedFields": state["managedFields"]}})
 
@@ -314,8 +422,9 @@ def main() -> int:
     parser.add_argument("old", type=ip_network, metavar="CIDR", help="the range to leave")
     parser.add_argument("names", nargs="*", metavar="NAMESPACE/NAME", help="default: all Services but LoadBalancers")
     parser.add_argument("--to", type=ip_address, metavar="ADDRESS", help="the new address of the one named Service")
+    parser.add_argument("--dry-run", action="store_true", help="list what would move and what would be refused, and change nothing")
     parser.add_argument("--cluster-domain", default="cluster.local", help="default: %(default)s")
-    arguments = parser.parse_args()
+    arguments = parser.parse_intermixed_args()
     old, to, domain = arguments.old, arguments.to, arguments.cluster_domain
     if to and (len(arguments.names) != 1 or to.version != old.version or to in old):
         parser.error("--to needs the name of one Service, and an address of the range's family that lies outside it")
@@ -328,13 +437,20 @@ def main() -> int:
                 service = kubectl("get", "service", listed["metadata"]["name"], "-n", listed["metadata"]["namespace"])
                 state = plan(service, old, str(to) if to else None, domain)
             except (MoveError, ValueError) as error:
-                print(f"error: {key(listed)} was not changed: {error}", file=sys.stderr)
+                if arguments.dry_run:
+                    print(f"{key(listed)} would be refused: {error}", flush=True)
+                else:
+                    print(f"error: {key(listed)} was not changed: {error}", file=sys.stderr)
                 status = 1
+                continue
+            if arguments.dry_run:
+                print(f"{key(service)} would {'finish its move' if has_begun(service, state) else 'move'}", flush=True)
                 continue
             spec = move(service, state, domain)["spec"]
             if addresses_in(spec, old):
                 raise MoveError("its new address is in the old range too; check that the webhook runs and its pool is not full")
-            print(f"{key(service)} moved to {', '.join(spec['clusterIPs'])}", flush=True)
+            kept = f", and kept {', '.join(state['external'])}" if state.get("external") else ""
+            print(f"{key(service)} moved to {', '.join(spec['clusterIPs'])}{kept}", flush=True)
     except (MoveError, OSError, KeyboardInterrupt) as error:
         print(f"error: {subject}{str(error) or 'interrupted'}", file=sys.stderr)
         print("Run the same command again to continue.", file=sys.stderr)

@@ -211,6 +211,7 @@ for stage; do
         EDIT_SEEDS=200 step run --test=controllers -- --ignored --nocapture differential::
         PORT_SEEDS=20 step run --test=lab -- --ignored --nocapture port_changes::
         TIMELINE_SEEDS=1000 step run --test=controllers -- timeline::
+        ADMISSION_SEEDS=310 step run --test=allocation -- --nocapture agreement::every_decider
         CONTROL_SEEDS=100 step run --test=allocation -- --ignored --nocapture --test-threads=1 control::
         ANNOUNCER_SEEDS=100 step run --test=network -- --ignored no_connection_hangs_or_is_reset_without_a_cause
         ;;

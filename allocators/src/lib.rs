@@ -94,6 +94,7 @@ pub mod admission;
 pub mod audit;
 pub mod bands;
 pub mod error;
+pub mod export;
 pub mod families;
 pub mod free;
 pub mod ip;
@@ -119,7 +120,7 @@ pub use live::AllocationTracker;
 pub use plan::{Allocations, Plan, PlanOptions, PortClaim};
 pub use port::{NodePortRange, PortError, PortLedger, PortRanges, PortSharing, Protocols};
 pub use prefix::{Family, ServicePrefix};
-pub use service_key::ServiceKey;
+pub use service_key::{OtherService, ServiceKey};
 pub use spec::{MissingValue, missing_values, non_canonical_addresses};
 
 /// Makes a slow property test run an eighth of its cases, unless `FULL_TESTS` is set, as in CI.

@@ -53,6 +53,11 @@ impl<'a> Interval<'a> {
         (self.end - self.start) - self.free
     }
 
+    /// The free values, in ascending order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = u128> {
+        (0..self.free).map_while(|rank| self.select(rank))
+    }
+
     /// The free value that has this rank within the interval.
     fn select(&self, rank: u64) -> Option<u128> {
         let offset = self.set.select_free(self.free_before + rank)?;

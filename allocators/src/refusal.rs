@@ -2,7 +2,7 @@
 //!
 //! The rules themselves are in `pools`.
 
-use crate::service_key::ServiceKey;
+use crate::service_key::OtherService;
 use crate::value::{Seconds, Value};
 
 /// The way out if a pool is full and forbids fallback.
@@ -12,12 +12,12 @@ pub(crate) const FULL_POOL_REMEDY: &str = "add a range to it or allow fallback";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PoolRefusal {
     /// The value is reserved for another Service.
-    #[error("{value} is reserved for Service {owner} by ServicePool {pool}")]
+    #[error("{value} is reserved for {owner} by ServicePool {pool}")]
     Reserved {
         /// The value.
         value: Value,
         /// The Service that it is reserved for.
-        owner: ServiceKey,
+        owner: OtherService,
         /// The pool that has the reservation.
         pool: String,
     },
@@ -27,7 +27,7 @@ pub enum PoolRefusal {
         /// The value.
         value: Value,
         /// The Service that released it, if that is known.
-        owner: Option<ServiceKey>,
+        owner: Option<OtherService>,
         /// The pool.
         pool: String,
         /// The time until the cool-down ends.
@@ -86,6 +86,6 @@ impl PoolRefusal {
 }
 
 /// `by Service namespace/name `, or nothing if the owner is not known.
-fn by_owner(owner: Option<&ServiceKey>) -> String {
-    owner.map_or_default(|owner| format!("by Service {owner} "))
+fn by_owner(owner: Option<&OtherService>) -> String {
+    owner.map_or_default(|owner| format!("by {owner} "))
 }

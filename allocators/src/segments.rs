@@ -19,7 +19,7 @@ use std::ops::Range;
 use rand::Rng;
 use smallvec::SmallVec;
 
-use crate::bands::{Band, Bands};
+use crate::bands::Band;
 use crate::free::FreeSet;
 use crate::pick::{self, Interval};
 use crate::value::Key;
@@ -151,11 +151,6 @@ impl Segments {
     pub(crate) fn count(&self, values: Range<Key>) -> (u64, u64) {
         let sets = self.segments[self.starting_within(&values)].iter().map(|segment| &segment.set);
         (sets.clone().map(FreeSet::taken).sum(), sets.map(FreeSet::free).sum())
-    }
-
-    /// Calls [`Self::count`] for the lower and the upper band of one range. The bands of overlapping ranges do not affect the result.
-    pub(crate) fn count_by_band(&self, bands: Bands) -> [(u64, u64); 2] {
-        [self.count(bands.lower()), self.count(bands.upper())]
     }
 
     /// Splits the values at both ends of each of `spans`, after the ranges have changed. Allocated values stay allocated.

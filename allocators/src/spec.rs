@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
-use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 use service_api::address::{Family, parse_lenient};
 use service_api::service::{
     CLUSTER_IP_NONE, cluster_ip, families, needs_cluster_ip, needs_health_check, needs_node_port, ports,
@@ -12,13 +12,6 @@ use service_api::service::{
 };
 
 use crate::port::Protocols;
-use crate::service_key::ServiceKey;
-
-/// The key of a Service. A missing namespace or name is treated as empty.
-pub(crate) fn key(service: &Service) -> ServiceKey {
-    let text = |field: &Option<String>| field.clone().unwrap_or_default();
-    ServiceKey::new(text(&service.metadata.namespace), text(&service.metadata.name))
-}
 
 /// Whether missing node ports are allocated automatically. A load balancer can opt out (KEP-1864).
 pub(crate) fn allocates_node_ports(spec: &ServiceSpec) -> bool {

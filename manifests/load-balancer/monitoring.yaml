@@ -96,7 +96,7 @@ spec:
           # A pool of one address is meant to be full.
           expr: >-
             max by (kind, pool, family) (service_load_balancer_pool_addresses{state="free"}) == 0
-            and max by (kind, pool, family) (service_load_balancer_pool_addresses{state="used"}) > 1
+            and sum by (kind, pool, family) (max by (kind, pool, family, state) (service_load_balancer_pool_addresses)) > 1
           for: 15m
           labels:
             severity: warning

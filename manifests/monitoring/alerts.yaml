@@ -176,6 +176,24 @@ spec:
           annotations:
             summary: "Node port range {{ $labels.range }} will be full within a week at the last day's rate"
             description: "Run `service-controller-manager ranges` to see the usage. Release ports or widen the range."
+        - alert: SharedValuesRunOut
+          expr: >-
+            max by (kind) (service_ledger_shared_values{state="free"})
+            / sum by (kind) (max by (kind, state) (service_ledger_shared_values)) <= 0.2 > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "Services without a pool have used 80% of the values that they can get ({{ $labels.kind }})"
+            description: "Run `service-controller-manager ranges` to see what withholds the others. Add a range, or shrink an exclusive pool."
+        - alert: SharedValuesExhausted
+          expr: max by (kind) (service_ledger_shared_values{state="free"}) == 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "No value is left for Services without a pool ({{ $labels.kind }})"
+            description: "Such Services are rejected. Run `service-controller-manager ranges` to see what withholds the other values."
         # A pool of one value is meant to be full.
         - alert: ServicePoolRunsOut
           expr: >-

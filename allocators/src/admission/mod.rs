@@ -22,8 +22,9 @@ use service_api::service::{prepare_create, prepare_update, prepare_update_keepin
 pub use self::rules::{Enforcer, Exemption, Refusal};
 pub use self::warnings::Warning;
 use crate::plan::{Plan, PriorAllocations};
+use crate::pools::Membership;
 use crate::pools::{Hints, Kind, Policy, Seconds, Share, Shortage, Value, values_of};
-use crate::{AllocationTracker, ServiceKey, missing_values, spec};
+use crate::{AllocationTracker, ServiceKey, missing_values};
 
 type Labels = BTreeMap<String, String>;
 
@@ -142,7 +143,13 @@ pub fn admit(request: &Request<'_>, choose: Choose<'_>, rng: &mut impl Rng) -> R
         request.enforce(request.unmet_requirement())?;
     }
     if !matches!(choose, Choose::Done { is_dry_run: true }) {
-        request.enforce(request.broken_rules(&service, &requested))?;
+        // Once kube-apiserver has allocated, a value that seems to be in use may be this request's own.
+        let is_left_to_server = |value: &Value| {
+            !matches!(choose, Choose::Done { .. }) && request.policy().is_exported_and_in_use(*value)
+        };
+        let checked: Vec<Value> =
+            requested.iter().copied().filter(|value| !is_left_to_server(value)).collect();
+        request.enforce(request.broken_rules(&service, &checked))?;
     }
 
     let mut admitted = request.choose(service, restricted, choose, rng)?;
@@ -182,7 +189,7 @@ impl Request<'_> {
     /// The kinds of value for which kube-apiserver's own choice could break a rule.
     fn restricted_kinds(&self) -> BTreeSet<Kind> {
         let AllocationTracker { pools, ledger, .. } = self.tracker;
-        let membership = pools.membership(labels_of(self.new), self.namespace_labels.unwrap_or(&NO_LABELS));
+        let membership = self.membership();
         // Only on an API server that publishes its range does the NodePortRange `kubernetes` certainly match that range.
         let overrides_server_range =
             matches!(self.enforcer, Enforcer::Webhook { .. }) && ledger.ports.has_default_range_object();
@@ -207,7 +214,11 @@ impl Request<'_> {
     }
 
     fn key(&self) -> ServiceKey {
-        spec::key(self.new)
+        ServiceKey::of(self.new)
+    }
+
+    fn membership(&self) -> Membership {
+        self.tracker.pools.membership(labels_of(self.new), self.namespace_labels.unwrap_or(&NO_LABELS))
     }
 
     fn policy(&self) -> Policy<'_> {

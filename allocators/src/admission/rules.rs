@@ -60,7 +60,7 @@ pub enum Refusal {
     PoolRequired(UnmetRequirement),
     /// A requested value breaks a rule of a ServicePool or a NodePortRange.
     #[error("{}", .0.rejection())]
-    Forbidden(Violation),
+    Forbidden(Box<Violation>),
     /// A user has set a requested node port aside by creating its NodePort.
     #[error("node port {name} is already allocated (see `kubectl get nodeport {name}`)")]
     SetAside {
@@ -142,7 +142,7 @@ impl Request<'_> {
             let name = self.tracker.port_set_aside(port, protocols, &self.key())?.to_owned();
             Some(Refusal::SetAside { port, name })
         });
-        violations.map(Refusal::Forbidden).chain(set_aside).collect()
+        violations.map(Box::new).map(Refusal::Forbidden).chain(set_aside).collect()
     }
 
     /// Checks `values` against the pools and ranges that apply to a Service with the labels of `service`.
@@ -152,10 +152,18 @@ impl Request<'_> {
 }
 
 impl AllocationTracker {
+    /// The first Service that has a value.
+    pub fn holder_of(&self, value: Value) -> Option<ServiceKey> {
+        match value {
+            Value::Address(address) => self.services_with(address).first().cloned(),
+            Value::Port(port) => self.services_with_port(port, Protocols::ALL).next().cloned(),
+        }
+    }
+
     /// The requested values that another object has, each with its Service if it has one. The API server refuses such a request without
     /// saying who has the value; see [`taken_warning`](crate::pools::taken_warning).
     pub fn taken(&self, new: &Service, old: Option<&Service>) -> Vec<(Value, Option<ServiceKey>)> {
-        let (key, requested) = (spec::key(new), super::added(new, old));
+        let (key, requested) = (ServiceKey::of(new), super::added(new, old));
         let addresses = requested.iter().filter_map(|value| {
             let Value::Address(address) = *value else { return None };
             let holders = self.services_with(address);

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Admitted, Choose, NO_LABELS, Refusal, Request, labels_of};
+use super::{Admitted, Choose, Refusal, Request, labels_of};
 use crate::pools::{Kind, UnusedCause, UnusedReservation, Value, Violation, values_of};
 use crate::{Family, ServicePrefix};
 
@@ -16,6 +16,9 @@ pub enum Warning {
     /// The Service's pool has no value for it.
     #[error("{0}")]
     Shortage(String),
+    /// At least 80 % of the Service's pool are used or withheld.
+    #[error("{0}")]
+    Filling(String),
     /// The request breaks a rule, but the Service is exempt.
     #[error(transparent)]
     Waived(Refusal),
@@ -61,6 +64,7 @@ impl Warning {
     pub fn event_reason(&self) -> Option<&'static str> {
         match self {
             Self::AmbiguousReservation(_) => Some("AmbiguousReservation"),
+            Self::Filling(_) => Some("PoolFilling"),
             Self::Waived(refusal @ Refusal::PoolRequired(_)) => Some(refusal.rule()),
             _ => None,
         }
@@ -77,7 +81,12 @@ impl Request<'_> {
         let Admitted { service, added, shortage, .. } = admitted;
         let mut warnings =
             Vec::from_iter(shortage.as_ref().map(|shortage| Warning::Shortage(shortage.message.clone())));
-        warnings.extend(self.broken_rules(service, added).into_iter().map(Warning::Waived));
+        warnings.extend(
+            self.policy().filling_warnings(self.membership(), added).into_iter().map(Warning::Filling),
+        );
+        warnings.extend(
+            self.broken_rules(service, added).into_iter().filter(|_| self.is_exempt()).map(Warning::Waived),
+        );
         warnings.extend(
             self.violations(service, added).into_iter().filter(Violation::is_fallback).map(Warning::Fallback),
         );
@@ -105,13 +114,9 @@ impl Request<'_> {
     }
 
     fn ignores_addresses(&self) -> bool {
-        self.old.is_none() && !self.knows_addresses() && {
-            let membership = self
-                .tracker
-                .pools
-                .membership(labels_of(self.new), self.namespace_labels.unwrap_or(&NO_LABELS));
-            membership.pool(Kind::V4).or(membership.pool(Kind::V6)).is_some()
-        }
+        self.old.is_none()
+            && !self.knows_addresses()
+            && [Kind::V4, Kind::V6].into_iter().any(|kind| self.membership().pool(kind).is_some())
     }
 
     fn out_of_range(&self) -> Option<Warning> {

@@ -134,8 +134,9 @@ impl fmt::Display for Finding {
             Self::AddressNotAllocated { address, .. } => {
                 write!(f, "Cluster IP {address} is not allocated")
             }
-            Self::AddressOfAnother { address, holder: Some(holder), .. } => {
-                write!(f, "Cluster IP {address} was assigned to Service {holder}; please recreate service")
+            Self::AddressOfAnother { service, address, holder: Some(holder) } => {
+                let holder = holder.seen_from(service.namespace());
+                write!(f, "Cluster IP {address} was assigned to {holder}; please recreate service")
             }
             Self::AddressOfAnother { address, holder: None, .. } => write!(
                 f,
@@ -161,9 +162,10 @@ impl fmt::Display for Finding {
             Self::PortNotAllocated { port, .. } => {
                 write!(f, "Port {port} is not allocated")
             }
-            Self::PortOfAnother { port, holder, .. } => write!(
+            Self::PortOfAnother { service, port, holder } => write!(
                 f,
-                "Port {port} was assigned to multiple services, {holder} had it first; please recreate service"
+                "Port {port} was assigned to multiple services, {} had it first; please recreate service",
+                holder.seen_from(service.namespace())
             ),
             Self::PortOutOfRange { port, ranges, .. } => write!(
                 f,

@@ -36,7 +36,7 @@ pub struct Claim {
 impl Claim {
     /// The claim of a stored Service. The claim is empty if the Service has no cluster IP and no node port.
     pub fn of(service: &Service) -> Self {
-        Self::with_key(spec::key(service), service)
+        Self::with_key(ServiceKey::of(service), service)
     }
 
     /// Like [`Self::of`], for a caller that already has the Service's key.

@@ -144,7 +144,7 @@ fn finding_has_a_reason_and_advice() {
     assert_eq!((finding.reason(), finding.service()), ("PortAlreadyAllocated", Some(&key("b"))));
     assert_eq!(
         finding.to_string(),
-        "Port 30053 was assigned to multiple services, default/a had it first; please recreate service"
+        "Port 30053 was assigned to multiple services, Service default/a had it first; please recreate service"
     );
 }
 

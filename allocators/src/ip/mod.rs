@@ -10,6 +10,8 @@ mod messages;
 pub(crate) mod references;
 mod space;
 
+pub(crate) use space::bands_of;
+
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -23,7 +25,7 @@ use crate::segments::Segments;
 use space::{AddressSpace, Update};
 
 /// Whether addresses are allocated from a ServiceCIDR.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 pub enum RangeState {
     /// Its addresses may be requested, and are chosen automatically.
     Ready,
@@ -209,12 +211,6 @@ impl AddressLedger {
     /// not depend on the number of addresses.
     pub fn usage(&self) -> impl Iterator<Item = RangeUsage> + '_ {
         self.v4.usage().chain(self.v6.usage())
-    }
-
-    /// How full a range is: the `(allocated, free)` addresses of its lower band, and then of its upper band. Returns `None` if no
-    /// ServiceCIDR has that range.
-    pub fn fill(&self, prefix: ServicePrefix) -> Option<[(u64, u64); 2]> {
-        self.space(prefix.family()).count_by_band(prefix)
     }
 
     /// Bytes on the heap.

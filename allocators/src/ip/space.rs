@@ -34,7 +34,7 @@ pub(super) struct Update<'a> {
 }
 
 /// The usable addresses of a range.
-fn bands_of(prefix: ServicePrefix) -> Bands {
+pub(crate) fn bands_of(prefix: ServicePrefix) -> Bands {
     // The first usable address is the one after the network address.
     let first = address_key(prefix.base()).wrapping_add(1);
     Bands::new(first, prefix.usable(), address_band(prefix.size()))
@@ -201,11 +201,6 @@ impl AddressSpace {
     /// The numbers of allocated and free addresses in `range`.
     pub(super) fn count(&self, range: &ServiceRange) -> (u64, u64) {
         self.segments.count(bands_of(range.prefix).all())
-    }
-
-    /// The `(allocated, free)` address counts of the range `prefix`: first for its lower band, and then for its upper band.
-    pub(super) fn count_by_band(&self, prefix: ServicePrefix) -> Option<[(u64, u64); 2]> {
-        self.distinct.contains_key(&prefix).then(|| self.segments.count_by_band(bands_of(prefix)))
     }
 
     /// The usage of each distinct CIDR. Several ServiceCIDRs may have the same CIDR.

@@ -70,16 +70,6 @@ pub struct AllocationTracker {
 }
 
 impl AllocationTracker {
-    /// The Services that have the value. For a node port, the parent of its NodePort counts too.
-    pub fn holders_of(&self, value: Value) -> Vec<ServiceKey> {
-        match value {
-            Value::Address(address) => self.services_with(address).to_vec(),
-            Value::Port(port) => {
-                self.ledger.ports.holders(port).iter().map(|holder| holder.owner.clone()).collect()
-            }
-        }
-    }
-
     /// A tracker without allocated values or pools. `ports` defines the node port ranges, and whether Services may share a port.
     pub fn new(families: ClusterFamilies, ports: PortLedger) -> Self {
         Self {

@@ -34,7 +34,8 @@ fn pool_usage_counts_values_allocated_before_and_after_the_pool_was_created() {
     .unwrap();
     tracker.set_service(None, Some(&service), 0);
     let used = |tracker: &AllocationTracker, kind| {
-        tracker.pools.usage(&tracker.ledger).next().unwrap().total(kind).unwrap().0
+        let (_, name) = tracker.pools.names().next().unwrap();
+        tracker.pools.availability(name, &tracker.ledger, 0)[&kind].total_used()
     };
     assert_eq!((used(&tracker, Kind::V4), used(&tracker, Kind::Port)), (2, 1));
     tracker.set_service(Some(&service), None, 0);
@@ -163,7 +164,8 @@ fn pools_that_arrive_singly_equal_a_list() {
                 let labels = BTreeMap::from([("team".to_owned(), team.to_owned())]);
                 name_of(pools.membership(&BTreeMap::new(), &labels).pool(crate::pools::Kind::V4))
             });
-            let usage: Vec<_> = pools.usage(&tracker.ledger).collect();
+            let usage: Vec<_> =
+                pools.names().map(|(_, name)| (name, pools.availability(name, &tracker.ledger, 0))).collect();
             format!("{members:?} {usage:?} {:?} {:?}", pools.faults(), pools.keeper_of(Value::Port(30001)))
         };
         assert_eq!(state(&singly), state(&listed));

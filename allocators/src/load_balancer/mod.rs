@@ -40,11 +40,11 @@ use k8s_openapi::api::core::v1::Service;
 use service_api::address::parse_lenient;
 use service_api::service::spec_of;
 
-pub use crate::pools::Withheld;
 pub use plan::Assignment;
 pub use pool::{Advertisement, Labels, Pool, PoolKind};
 pub use problem::{Problem, Reason};
 pub use range::AddressRange;
+pub(crate) use request::ADDRESS_ANNOTATIONS;
 pub use request::{
     ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, POOL_RECORDS, announced_addresses, condition,
     explain_single_family, has_request, ingress, is_load_balancer, is_served, recorded_pools,
@@ -54,7 +54,6 @@ pub use usage::{Fault, Usage};
 
 use crate::pools::{PoolId, Pools, Seconds, Value};
 use crate::service_key::ServiceKey;
-use crate::spec;
 use index::Index;
 use request::{Request, Sharing};
 
@@ -108,6 +107,8 @@ struct Claim {
 pub struct LoadBalancers {
     /// The pools in order of precedence, each with its ID in `state`.
     pools: Vec<(PoolId, Pool)>,
+    /// The exported pools, which are not among `pools`.
+    exported: Vec<Pool>,
     /// The exclusions that overlap a pool.
     exclusions: Vec<Exclusion>,
     /// Which addresses are allocated, reserved or cooling down.
@@ -122,6 +123,10 @@ pub struct LoadBalancers {
     avoided: BTreeMap<IpAddr, Seconds>,
 }
 
+fn is_active(reservation: &service_api::crds::Reservation, now: Seconds) -> bool {
+    reservation.until.as_ref().is_none_or(|until| until.0.as_second() > now)
+}
+
 impl LoadBalancers {
     /// Replaces the pools. `pools` must be in the order of [`Pool::all`]. Services keep their addresses, and cool-downs continue.
     pub fn set_pools(&mut self, pools: Vec<Pool>, mut exclusions: Vec<Exclusion>, now: Seconds) {
@@ -131,9 +136,18 @@ impl LoadBalancers {
         let previous_state = std::mem::replace(&mut self.state, Pools::excluding(excluded));
         self.exclusions = exclusions;
         self.pools.clear();
+        let (exported, pools): (Vec<_>, Vec<_>) = pools.into_iter().partition(|pool| pool.is_exported);
         for pool in pools {
             self.add_pool(pool, now);
         }
+        for pool in &exported {
+            let usable = pool.reserved().filter(|(_, address, reservation)| {
+                self.why_unusable(*address).is_none() && is_active(reservation, now)
+            });
+            let usable: Vec<_> = usable.map(|(.., reservation)| reservation.clone()).collect();
+            self.state.add_exported(pool.to_string(), &usable);
+        }
+        self.exported = exported;
         self.state.find_keepers();
         self.state.continue_cool_downs(&previous_state, now);
         for (_, pool) in &mut self.pools {
@@ -156,7 +170,7 @@ impl LoadBalancers {
         };
         let is_plain =
             pool.faults.is_empty() && pool.reservations.is_empty() && pool.saved_cooling.is_empty();
-        if !is_plain || pool.ranges.iter().any(is_in_use) {
+        if !is_plain || pool.is_exported || !self.exported.is_empty() || pool.ranges.iter().any(is_in_use) {
             return false;
         }
         let position = self.pools.partition_point(|(_, other)| other.precedence() < pool.precedence());
@@ -168,8 +182,7 @@ impl LoadBalancers {
 
     /// Adds a pool after all others.
     fn add_pool(&mut self, mut pool: Pool, now: Seconds) {
-        pool.reservations
-            .retain(|reservation| reservation.until.as_ref().is_none_or(|until| until.0.as_second() > now));
+        pool.reservations.retain(|reservation| is_active(reservation, now));
         let ranges = pool.ranges.iter().map(|range| (range.first, range.last));
         let id = self.state.add_ranges(pool.to_string(), ranges, pool.cool_down, &pool.reservations);
         self.pools.push((id, pool));
@@ -178,8 +191,13 @@ impl LoadBalancers {
     /// Frees the addresses whose reservation has expired. Call it before planning.
     pub fn advance(&mut self, now: Seconds) {
         self.avoided.retain(|_, until| now < *until);
+        self.state.forget_old_releases(now);
         if self.state.first_expiry().is_some_and(|until| until <= now) {
-            self.set_pools(self.pools().cloned().collect(), self.exclusions.clone(), now);
+            self.set_pools(
+                self.pools().chain(&self.exported).cloned().collect(),
+                self.exclusions.clone(),
+                now,
+            );
         }
     }
 
@@ -197,7 +215,7 @@ impl LoadBalancers {
         requested.extend(&external);
         let claim =
             Claim { addresses: addresses.to_vec(), requested, external, sharing: Sharing::of(service) };
-        self.set_claim(&spec::key(service), claim, now)
+        self.set_claim(&ServiceKey::of(service), claim, now)
     }
 
     /// Makes `address` the last choice until the time `until`, because a host outside the cluster uses the address.
@@ -237,6 +255,11 @@ impl LoadBalancers {
     /// The pools, in order of precedence.
     pub fn pools(&self) -> impl Iterator<Item = &Pool> {
         self.pools.iter().map(|(_, pool)| pool)
+    }
+
+    /// The exported pools, of which only the reservations apply.
+    pub fn exported(&self) -> &[Pool] {
+        &self.exported
     }
 
     /// The pool that an address belongs to.

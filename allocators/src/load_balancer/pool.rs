@@ -11,6 +11,7 @@ use service_api::crds::{LoadBalancerPool, Reservation};
 use service_api::labels::Selector;
 
 use super::range::AddressRange;
+use crate::ServiceKey;
 use crate::pools::Seconds;
 use crate::prefix::Family;
 
@@ -120,6 +121,8 @@ pub struct Pool {
     /// The advertisements of the pool. Each advertisement selects Services, and specifies where their addresses may be announced. If no
     /// advertisement selects a Service, its address is not announced.
     pub advertisements: Vec<Advertisement>,
+    /// Whether only its reservations apply. It then has no ranges.
+    pub is_exported: bool,
     /// An error message for each invalid entry or selector. The rest of the object still applies.
     pub(super) faults: Vec<String>,
     /// Among pools of one kind, the pool with the lowest rank takes precedence.
@@ -166,6 +169,7 @@ impl Pool {
     /// The pool of one object.
     pub fn from_load_balancer_pool(object: &LoadBalancerPool) -> Self {
         let (spec, mut faults) = (&object.spec, Vec::new());
+        let is_exported = service_api::crds::is_exported(&object.metadata);
         let reservations = spec.reservations.iter().map(|reservation| Reservation {
             address: Some(reservation.address.clone()),
             node_port: None,
@@ -176,7 +180,8 @@ impl Pool {
         Self {
             kind: PoolKind::LoadBalancerPool,
             name: object.metadata.name.clone().unwrap_or_default(),
-            ranges: parse_ranges(&spec.addresses, true, &mut faults),
+            ranges: if is_exported { Vec::new() } else { parse_ranges(&spec.addresses, true, &mut faults) },
+            is_exported,
             advertisements: vec![Advertisement {
                 nodes: AnyOf::new("nodeSelector", spec.node_selector.as_slice(), &mut faults),
                 interfaces: spec.interfaces.clone(),
@@ -213,6 +218,7 @@ impl Pool {
             kind: PoolKind::IPAddressPool,
             name,
             ranges: parse_ranges(&spec.addresses, false, &mut faults),
+            is_exported: false,
             advertisements,
             // In MetalLB, the pool with the lowest priority number comes first. Pools without a priority follow, and pools without
             // `serviceAllocation`, which select every Service, come last.
@@ -236,6 +242,22 @@ impl Pool {
     /// Whether one of its ranges has the address. If several pools have it, it belongs to the first pool in order of precedence.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(address))
+    }
+
+    /// The Service and the address of each reservation that has a valid address.
+    pub(crate) fn reserved(&self) -> impl Iterator<Item = (ServiceKey, IpAddr, &Reservation)> {
+        self.reservations.iter().filter_map(|reservation| {
+            Some((
+                ServiceKey::new(&*reservation.namespace, &*reservation.name),
+                reservation.address.as_ref()?.parse().ok()?,
+                reservation,
+            ))
+        })
+    }
+
+    /// Whether the pool has a reservation for this Service, or of one of these addresses.
+    pub fn reserves_any(&self, service: &ServiceKey, addresses: &[IpAddr]) -> bool {
+        self.reserved().any(|(owner, address, _)| owner == *service || addresses.contains(&address))
     }
 
     pub(super) fn ranges_of(&self, family: Family) -> impl Iterator<Item = &AddressRange> {

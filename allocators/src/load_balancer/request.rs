@@ -28,7 +28,7 @@ pub const POOL_RECORDS: [&str; 3] = [
     "metallb.universe.tf/ip-allocated-from-pool",
 ];
 // Each of these lists has our annotation, and then the two spellings of MetalLB's annotation.
-pub(super) const ADDRESS_ANNOTATIONS: [&str; 3] = [
+pub(crate) const ADDRESS_ANNOTATIONS: [&str; 3] = [
     "service-control-plane.io/load-balancer-ips",
     "metallb.io/loadBalancerIPs",
     "metallb.universe.tf/loadBalancerIPs",

@@ -7,6 +7,7 @@ use serde_json::{Value as Json, json};
 use service_api::crds::{Fill, LoadBalancerPool};
 
 use super::*;
+use crate::pools::Kind;
 
 /// Builds one object for each entry of `specs`, which maps names to specs.
 fn objects<T: DeserializeOwned>(specs: &Json) -> Vec<T> {
@@ -39,7 +40,8 @@ fn service(name: &str, fields: &Json) -> Service {
 /// Plans and stores a Service. Returns its addresses and the reason of its problem.
 fn assign_at(allocator: &mut LoadBalancers, now: Seconds, name: &str, fields: &Json) -> String {
     let service = service(name, fields);
-    let current = allocator.claims.get(&spec::key(&service)).map_or_default(|claim| claim.addresses.clone());
+    let current =
+        allocator.claims.get(&ServiceKey::of(&service)).map_or_default(|claim| claim.addresses.clone());
     allocator.advance(now);
     let Assignment { addresses, problem, .. } =
         allocator.plan(&service, &current, &[("team".into(), "a".into())].into(), now);
@@ -194,7 +196,7 @@ fn plan_skips_excluded_addresses_and_chooses_subnet_edges_and_requested_addresse
     assert_eq!(assigned, ["10.0.0.253", "10.0.0.252", "10.0.0.255", "PoolFull"]);
     assert_eq!(assign(&mut allocator, "e", &json!({"loadBalancerIP": "10.0.0.254"})), "AddressExcluded");
     let usage = allocator.usage(PoolKind::LoadBalancerPool, "lan", 0).unwrap();
-    assert_eq!(usage.v4, Some(Fill::of(3, 0)));
+    assert_eq!(usage.fill(Kind::V4), Some(Fill::of(3, 0)));
     assert_eq!(
         usage.faults.iter().map(|fault| fault.reason).collect::<Vec<_>>(),
         ["OverlapsNode", "OverlapsServiceCIDR"]
@@ -306,7 +308,7 @@ fn plan_withholds_addresses_until_their_reservation_or_cool_down_ends() {
 fn problem_message(allocator: &LoadBalancers, name: &str, fields: &Json, now: Seconds) -> String {
     let service = service(name, fields);
     allocator
-        .plan(&service, allocator.addresses(&spec::key(&service)), &Labels::new(), now)
+        .plan(&service, allocator.addresses(&ServiceKey::of(&service)), &Labels::new(), now)
         .problem
         .unwrap()
         .message
@@ -383,7 +385,12 @@ fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
         "no IPv4 address is free in LoadBalancerPool lan (1 reserved and 1 cooling down, the first of which becomes available \
          at 1970-01-01T00:11:00Z); add addresses to the pool"
     );
-    let withheld = |now| allocator.usage(PoolKind::LoadBalancerPool, "lan", now).unwrap().withheld_v4.count();
+    let withheld = |now| {
+        allocator.usage(PoolKind::LoadBalancerPool, "lan", now).unwrap().families[&Kind::V4]
+            .0
+            .withheld
+            .count()
+    };
     assert_eq!([withheld(659), withheld(660)], [2, 1]);
 }
 
@@ -446,7 +453,10 @@ fn metallb_pools_follow_the_precedence_and_advertisement_rules_of_metallb() {
     let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut allocator, name, &json!({})));
     assert_eq!(assigned, ["10.0.3.1", "10.0.2.1", "10.0.1.0", "10.0.0.1"]);
     assert_eq!(allocator.pools().map(|pool| pool.advertisements.len()).collect::<Vec<_>>(), [1, 0, 0, 2, 0]);
-    assert_eq!(allocator.usage(PoolKind::IPAddressPool, "a-unscoped", 0).unwrap().v4, Some(Fill::of(1, 253)));
+    assert_eq!(
+        allocator.usage(PoolKind::IPAddressPool, "a-unscoped", 0).unwrap().fill(Kind::V4),
+        Some(Fill::of(1, 253))
+    );
 }
 
 proptest! {

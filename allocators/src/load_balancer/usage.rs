@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
+use service_api::crds::Fill;
+use service_api::crds::LoadBalancerPool;
 use service_api::crds::servicepool::{CoolingValue, MAX_COOLING};
-use service_api::crds::{Fill, Reservation};
 
 use super::LoadBalancers;
 use super::pool::{Pool, PoolKind};
 use super::request::ADDRESS_ANNOTATIONS;
+use crate::pools::BlockedReservation;
+use crate::pools::{Availability, Unavailable, Unlisted};
 use crate::pools::{Kind, PoolId, Seconds, Value, Withheld};
 use crate::prefix::{Family, number};
 use crate::service_key::ServiceKey;
-use crate::spec;
 
 /// An error or overlap that makes a part of a pool unusable. The rest of the pool still applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,59 +31,132 @@ pub struct Fault {
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Usage {
-    /// The numbers of used and free IPv4 addresses, if the pool lists IPv4 addresses.
-    pub v4: Option<Fill>,
-    /// The numbers of used and free IPv6 addresses, if the pool lists IPv6 addresses.
-    pub v6: Option<Fill>,
-    /// The unused IPv4 addresses that a new Service cannot get, because they are reserved or still kept for their last Service.
-    pub withheld_v4: Withheld,
-    /// The unused IPv6 addresses that a new Service cannot get, because they are reserved or still kept for their last Service.
-    pub withheld_v6: Withheld,
-    /// The end of a message about the withheld IPv4 addresses, and the same for IPv6. It names the other pools that withhold them.
-    pub other_causes: [String; 2],
+    /// The counts of each kind of address that the pool lists. Each comes with the end of a message that names the other pools that
+    /// withhold such addresses.
+    pub families: BTreeMap<Kind, (Availability, String)>,
     /// How many addresses the Services of each namespace hold.
     pub namespaces: BTreeMap<String, i64>,
     /// The addresses that are cooling down, which means that they are still kept for their last Service. The latest release comes first.
     pub cooling_down: Vec<CoolingValue>,
     /// Describes each reservation of the pool whose Service has another address instead.
     pub missed_reservations: Vec<String>,
+    /// Whether the pool is exported, and so has no addresses of its own.
+    pub is_exported: bool,
     /// The configuration errors of the pool.
     pub faults: Vec<Fault>,
+}
+
+impl Usage {
+    /// The numbers of used and free addresses of a kind, if the pool lists such addresses.
+    pub fn fill(&self, kind: Kind) -> Option<Fill> {
+        self.families.get(&kind).map(|(values, _)| values.fill())
+    }
 }
 
 impl LoadBalancers {
     /// The usage and the faults of a pool, or `None` if the pool does not exist.
     pub fn usage(&self, kind: PoolKind, name: &str, now: Seconds) -> Option<Usage> {
+        if let Some(pool) = self.exported.iter().find(|pool| pool.kind == kind && pool.name == name) {
+            let blocked = self.blocked_reservations(pool, now).into_iter().map(|blocked| blocked.to_string());
+            let missed_reservations = blocked.chain(self.missed_in(pool)).collect();
+            return Some(Usage { is_exported: true, missed_reservations, ..Usage::default() });
+        }
         let index = self.pools().position(|pool| pool.kind == kind && pool.name == name)?;
         let (id, pool) = &self.pools[index];
+        let of_family = |family| {
+            Some((
+                Kind::of(family),
+                (self.availability(*id, pool, family, now)?, self.other_causes(pool, family, now)),
+            ))
+        };
         Some(Usage {
-            v4: self.count_addresses(*id, pool, Family::V4),
-            v6: self.count_addresses(*id, pool, Family::V6),
-            withheld_v4: self.withheld(pool, Family::V4, now),
-            withheld_v6: self.withheld(pool, Family::V6, now),
-            other_causes: [Family::V4, Family::V6].map(|family| self.other_causes(pool, family, now)),
+            families: [Family::V4, Family::V6].into_iter().filter_map(of_family).collect(),
             namespaces: self.count_by_namespace(*id),
             cooling_down: self.state.cooling_down(&pool.to_string(), now, MAX_COOLING),
             missed_reservations: self.missed_in(pool),
+            is_exported: false,
             faults: self.faults(index),
         })
     }
 
+    /// Why an address of a pool that no Service holds is not free, or `None` if it is.
+    pub fn why_unavailable(&self, address: IpAddr, now: Seconds) -> Option<Unavailable> {
+        let value = Value::Address(address);
+        self.pool_of(address)?;
+        self.why_unusable(address)
+            .map(Unavailable::Excluded)
+            .or_else(|| self.state.why_withheld(value, now))
+            .or_else(|| self.why_uncertain(address, now))
+    }
+
+    /// [`Unavailable::MaybeCooling`], if that applies to the addresses of this IP family in the address's pool.
+    pub fn why_uncertain(&self, address: IpAddr, now: Seconds) -> Option<Unavailable> {
+        self.state.why_uncertain(Value::Address(address), now)
+    }
+
+    /// Why no Service can get the address.
+    pub(super) fn why_unusable(&self, address: IpAddr) -> Option<String> {
+        let Some(pool) = self.pool_of(address) else { return Some(format!("{address} is in no pool")) };
+        self.check_exclusions(address)
+            .and_then(|()| pool.check_subnet_edge(address))
+            .err()
+            .map(|problem| problem.message)
+    }
+
+    /// The blocked reservations of an exported pool.
+    pub fn blocked_reservations(&self, pool: &Pool, now: Seconds) -> Vec<BlockedReservation> {
+        let lacking =
+            pool.reserved().filter(|(service, address, _)| !self.addresses(service).contains(address));
+        let blocked = lacking.filter_map(|(service, address, _)| {
+            let value = Value::Address(address);
+            let cause = (self.holders(address).next().map(|holder| format!("Service {holder} has it")))
+                .or_else(|| self.why_unusable(address))
+                .or_else(|| self.state.rival_reservation(&service, value, now))?;
+            Some(BlockedReservation { service, value, cause })
+        });
+        blocked.collect()
+    }
+
+    /// The addresses that are reserved or cooling down, each with the details.
+    pub fn withheld_addresses(&self, now: Seconds) -> impl Iterator<Item = (Value, Unavailable)> {
+        self.state.withheld_values(now)
+    }
+
+    /// For a report, accounts for the cool-downs that a pool's status counts but does not list. Call it after the Services are recorded.
+    pub fn restore_unlisted(&mut self, object: &LoadBalancerPool, now: Seconds) -> Option<()> {
+        let (status, name) = (object.status.as_ref()?, object.metadata.name.as_ref()?);
+        let unlisted =
+            Unlisted::of(&status.cooling_down, status.observed_generation == object.metadata.generation)?;
+        let (id, pool) = self
+            .pools
+            .iter()
+            .find(|(_, pool)| pool.kind == PoolKind::LoadBalancerPool && pool.name == *name)?;
+        for (family, saved) in [(Family::V4, status.v4), (Family::V6, status.v6)] {
+            let Some((saved, values)) = saved.zip(self.availability(*id, pool, family, now)) else {
+                continue;
+            };
+            let unused = self.state.available(*id, Kind::of(family), now).map(Value::Address);
+            if let Some(stand_ins) = unlisted.stand_ins(unused, values.total_free(), saved) {
+                self.state.assume_cooling(*id, Kind::of(family), unlisted, stand_ins);
+            }
+        }
+        Some(())
+    }
+
     /// Describes each address that is reserved for a Service, if its `addresses` include an unreserved one of that family instead.
     pub fn missed_reservations(&self, service: &Service, addresses: &[IpAddr]) -> Vec<String> {
-        let key = spec::key(service);
+        let key = ServiceKey::of(service);
         let reserved = self.state.reserved_addresses(&key);
         reserved.filter_map(|reserved| self.explain_missed(reserved, addresses)).collect()
     }
 
     fn missed_in(&self, pool: &Pool) -> Vec<String> {
-        let explain = |reservation: &Reservation| {
-            let service = ServiceKey::new(&*reservation.namespace, &*reservation.name);
-            let address: IpAddr = reservation.address.as_ref()?.parse().ok()?;
-            let reserved = self.state.reserved_addresses(&service).find(|valid| *valid == address)?;
-            self.explain_missed(reserved, self.addresses(&service))
-        };
-        pool.reservations.iter().filter_map(explain).collect()
+        let valid = pool.reserved().filter(|(service, address, _)| {
+            self.state.reserved_addresses(service).any(|valid| valid == *address)
+        });
+        valid
+            .filter_map(|(service, address, _)| self.explain_missed(address, self.addresses(&service)))
+            .collect()
     }
 
     fn explain_missed(&self, reserved: IpAddr, addresses: &[IpAddr]) -> Option<String> {
@@ -110,8 +185,8 @@ impl LoadBalancers {
         matches!(value, Value::Address(address) if self.holders.contains(&address))
     }
 
-    /// The used and free addresses of one family, or `None` if the pool lists no such addresses.
-    fn count_addresses(&self, id: PoolId, pool: &Pool, family: Family) -> Option<Fill> {
+    /// The counts of one family, or `None` if the pool lists no such addresses.
+    fn availability(&self, id: PoolId, pool: &Pool, family: Family, now: Seconds) -> Option<Availability> {
         pool.ranges_of(family).next()?;
         let (mut used, mut size) = (0, 0_u64);
         for (first, last) in self.state.ranges(id, Kind::of(family)) {
@@ -120,7 +195,7 @@ impl LoadBalancers {
             size = size.saturating_add(u64::try_from(usable).unwrap_or(u64::MAX));
             used += self.holders.in_range(first..=last).count() as u64;
         }
-        Some(Fill::of(used, size.saturating_sub(used)))
+        Some(Availability::without_bands(size, used, self.withheld(pool, family, now)))
     }
 
     /// Counts the addresses of a pool that are in use, by namespace. A shared address counts only for the namespace of its first holder.

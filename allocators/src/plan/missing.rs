@@ -18,6 +18,7 @@ use crate::error::{AddressError, ChoiceError, PlanError};
 use crate::ip::AddressLedger;
 use crate::port::{PortError, PortLedger, Protocols};
 use crate::prefix::Family;
+use crate::service_key::ServiceKey;
 use crate::value::Value;
 use crate::{families, spec};
 
@@ -72,12 +73,12 @@ impl Allocations {
         }
 
         let source = &mut Reusing { reusable, fallback: source };
-        let key = spec::key(service);
+        let key = ServiceKey::of(service);
         let kept = cluster_ips(&spec).len();
         AddressPlanner { allocations: self, source, mode: PlanMode::Allocate, service: key.name() }
             .add_addresses(&mut spec, kept)?;
 
-        let claims = &mut PortClaims::new(&self.ports, Some(&key), &spec, source, PlanMode::Allocate);
+        let claims = &mut PortClaims::new(&self.ports, &key, true, &spec, source, PlanMode::Allocate);
         if needs_node_port(&spec) && spec::allocates_node_ports(&spec) {
             add_missing_node_ports(&mut spec, claims)?;
         }

@@ -231,7 +231,7 @@ impl Allocations {
         mode: PlanMode,
     ) -> Result<Plan, PlanError> {
         let mut spec = new.spec.clone().unwrap_or_default();
-        let mut plan = Plan::empty(spec::key(old.unwrap_or(new)));
+        let mut plan = Plan::empty(ServiceKey::of(old.unwrap_or(new)));
         self.plan_addresses_with_mode(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
         self.plan_ports_with_mode(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
         new.spec = Some(spec);
@@ -289,8 +289,7 @@ impl Allocations {
         new: &mut ServiceSpec,
         source: &mut impl Source,
     ) -> Result<(), PlanError> {
-        let owner = old.is_some().then_some(&plan.service);
-        let mut claims = PortClaims::new(&self.ports, owner, new, source, mode);
+        let mut claims = PortClaims::new(&self.ports, &plan.service, old.is_some(), new, source, mode);
         match old {
             Some(old) => node_ports::update(old, new, &mut claims)?,
             None => node_ports::create(new, &mut claims)?,
@@ -301,7 +300,7 @@ impl Allocations {
 
     /// Plans the deletion of `old`, which releases all of its values.
     pub fn plan_delete(&self, old: &Service) -> Plan {
-        let mut plan = Plan::empty(spec::key(old));
+        let mut plan = Plan::empty(ServiceKey::of(old));
         plan.release_addresses = spec::held_addresses(spec_of(old));
         plan.set_ports(&spec::held_ports(spec_of(old)), &BTreeMap::new());
         plan
@@ -346,7 +345,7 @@ impl Allocations {
     /// the namespace and name.
     pub fn port_changes(service: &Service, old: Option<&Service>, new: Option<&Service>) -> Plan {
         let held = |service: Option<&Service>| service.map(spec_of).map_or_default(spec::held_ports);
-        let mut plan = Plan::empty(spec::key(service));
+        let mut plan = Plan::empty(ServiceKey::of(service));
         plan.set_ports(&held(old), &held(new));
         plan
     }

@@ -23,8 +23,8 @@ pub(super) struct PortClaims<'a, S> {
     ledger: &'a PortLedger,
     source: &'a mut S,
     mode: PlanMode,
-    /// The Service, if it is already stored.
-    owner: Option<&'a ServiceKey>,
+    service: &'a ServiceKey,
+    is_stored: bool,
     /// Each claimed node port, with the protocols that use it.
     claimed: BTreeMap<i32, Protocols>,
     /// The node ports that are in the spec or have been chosen so far, in ascending order. Automatic allocation skips them, so that it
@@ -37,10 +37,11 @@ pub(super) struct PortClaims<'a, S> {
 }
 
 impl<'a, S: Source> PortClaims<'a, S> {
-    /// Starts the plan of `spec`, with nothing claimed. `owner` is `None` for a create.
+    /// Starts the plan of `spec`, with nothing claimed.
     pub(super) fn new(
         ledger: &'a PortLedger,
-        owner: Option<&'a ServiceKey>,
+        service: &'a ServiceKey,
+        is_stored: bool,
         spec: &ServiceSpec,
         source: &'a mut S,
         mode: PlanMode,
@@ -53,7 +54,8 @@ impl<'a, S: Source> PortClaims<'a, S> {
             ledger,
             source,
             mode,
-            owner,
+            service,
+            is_stored,
             claimed: BTreeMap::new(),
             in_use,
             kept: BTreeSet::new(),
@@ -123,7 +125,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
                 self.ledger.check_range(number)?;
             }
             if let Ok(port) = u16::try_from(number) {
-                self.ledger.check_holders(port, protocols, self.owner)?;
+                self.ledger.check_holders(port, protocols, self.service, self.is_stored)?;
                 self.source.admit_port(port)?;
             }
         }
@@ -170,8 +172,9 @@ impl<'a, S: Source> PortClaims<'a, S> {
     /// The result may move a node port between `spec.ports` and the health check, which kube-apiserver rejects. That does no harm, because
     /// with a full range the update would fail anyway.
     fn released_port(&self, target: Option<&ServicePort>) -> Option<u16> {
-        let is_unshared =
-            |port: u16| self.ledger.holders(port).iter().all(|holder| Some(&holder.owner) == self.owner);
+        let is_unshared = |port: u16| {
+            self.ledger.holders(port).iter().all(|holder| self.is_stored && holder.owner == *self.service)
+        };
         let is_allowed = |port: u16| {
             self.ledger.check_range(port.into()).is_ok()
                 && self.source.admit_port(port).is_ok()

@@ -1,4 +1,4 @@
-//! Counts the values of a pool that a new Service can get, and the values that are withheld.
+//! Counts the values of a pool or a range. A value is *free* if a request from a suitable new Service would get it.
 //!
 //! A value is *withheld* if it is reserved for a Service, or if it is *cooling down*: kept for a while for the Service that released it.
 
@@ -6,10 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use k8s_openapi::jiff::Timestamp;
+use service_api::crds::{BandFill, Fill};
 
-use super::segments::Ranges as _;
-use super::{Band, Key, Kind, MAX_NAMED_POOLS, PoolId, Pools, Seconds, Value};
-use crate::plan::Allocations;
+use super::parts::Parts;
+use super::segments::{Ranges, Run};
+use super::{Band, Kind, Level, MAX_NAMED_POOLS, Membership, Policy, PoolId, Pools, Seconds, Share, Value};
+use crate::bands::Bands;
+use crate::ip::bands_of;
+use crate::pick::Interval;
+use crate::segments::Mode;
+use crate::value::Key;
+use crate::{Allocations, ServicePrefix};
 
 /// The values of one kind that no Service holds, but that a new Service cannot get.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,26 +55,70 @@ impl fmt::Display for Withheld {
     }
 }
 
-/// The counts of one kind of value (IPv4, IPv6 or node port) in a pool.
+/// The counts of one kind of value (IPv4, IPv6 or node port) in a pool or a range.
 ///
-/// Each array is `[lower band, upper band]`. The lower band is the first part of the pool, which automatic allocation uses last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Each array is `[lower band, upper band]`. The lower band is the first part, which automatic allocation uses last.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Availability {
-    /// All usable values.
+    /// All values.
     pub size: [u64; 2],
     /// The allocated values.
     pub used: [u64; 2],
-    /// The values that are available to a new Service of this pool.
+    /// The free values.
     pub free: [u64; 2],
-    /// The values that are neither allocated nor free.
+    /// The usable values that are neither allocated nor free.
     pub withheld: Withheld,
+    /// How many values are not [closed](Policy::why_closed) to every Service, whether or not they are allocated.
+    pub usable: u64,
 }
 
 impl Availability {
-    /// The usable values of both bands.
-    pub const fn total_size(&self) -> u64 {
-        self.size[0].saturating_add(self.size[1])
+    /// The counts of a pool that has no lower band.
+    pub(crate) fn without_bands(size: u64, used: u64, withheld: Withheld) -> Self {
+        let free = size.saturating_sub(used + withheld.count());
+        Self { size: [0, size], used: [0, used], free: [0, free], withheld, usable: size }
+    }
+
+    /// The counts of both bands, as a status has them.
+    pub fn fill(&self) -> Fill {
+        Fill::of(self.total_used(), self.total_free())
+    }
+
+    /// The counts of each band, as a status has them.
+    pub fn band_fill(&self) -> BandFill {
+        let [lower, upper] = [0, 1].map(|band| Fill::of(self.used[band], self.free[band]));
+        BandFill { lower, upper }
+    }
+
+    /// How full the usable values are, if their level was `before`.
+    pub fn level(&self, before: Level) -> Level {
+        before.next(self.usable.saturating_sub(self.total_free()), self.total_free())
+    }
+
+    /// Describes how full the range or pool `title` is. `causes` names the other pools that withhold its values.
+    pub fn describe(&self, title: &str, kind: Kind, causes: &str) -> String {
+        let (noun, size, free) = (kind.noun(), self.usable, self.total_free());
+        let (used, withheld) = (size - free - self.withheld.count(), self.describe_withheld(causes));
+        match self.level(Level::Normal) {
+            Level::Normal => format!("{title} has {free} of {size} {noun} free{withheld}."),
+            Level::Full => format!("{title} is full: {used} of {size} {noun} are allocated{withheld}."),
+            _ => format!("{title} is filling: {used} of {size} {noun} are used{withheld}."),
+        }
+    }
+
+    /// Whether there are values, and none is closed to every Service.
+    pub fn is_wholly_usable(&self) -> bool {
+        self.usable > 0 && self.usable == self.size[0].saturating_add(self.size[1])
+    }
+
+    /// The end of a message that counts the withheld values, if there are any. `other_causes` comes from [`Pools::other_causes`].
+    pub fn describe_withheld(&self, other_causes: &str) -> String {
+        if self.withheld.count() == 0 {
+            String::new()
+        } else {
+            format!(", with {}{other_causes}", self.withheld)
+        }
     }
 
     /// The allocated values of both bands.
@@ -82,6 +133,7 @@ impl Availability {
 }
 
 /// Why a value is withheld, and until when. A reservation may have no end.
+#[derive(Clone, Copy)]
 struct Restriction {
     is_reserved: bool,
     until: Option<Seconds>,
@@ -130,31 +182,43 @@ impl Pools {
             .collect()
     }
 
-    fn availability_of(
+    /// The availability of one kind of value in a pool. Only the values that `ranges` allocate automatically count.
+    pub(super) fn availability_of(
         &self,
         id: PoolId,
         kind: Kind,
-        allocations: &Allocations,
+        ranges: &dyn Ranges,
         now: Seconds,
     ) -> Option<Availability> {
-        let parts = self.parts.get(&kind)?;
-        let bands = parts.usage(id, allocations)?;
-        let mut free = bands.map(|(_, unallocated)| unallocated);
-        let mut restrictions = self.restrictions(id, kind, now);
-        restrictions.retain(|key, _| {
-            allocations.segments_of(kind).overlapping(*key..key + 1).next().is_some()
-                && Value::from_key(kind, *key).is_some_and(|value| !allocations.contains(value))
+        Some(self.count(kind, &self.parts.get(&kind)?.runs_of(id, ranges)?, now))
+    }
+
+    /// The numbers of values in the lower and the upper band of a pool. This is faster than [`Self::availability_of`].
+    pub(super) fn band_sizes(&self, id: PoolId, kind: Kind, ranges: &dyn Ranges) -> [u64; 2] {
+        count_allocated(
+            &self.parts.get(&kind).and_then(|parts| parts.runs_of(id, ranges)).unwrap_or_default(),
+        )
+        .size
+    }
+
+    pub(super) fn count(&self, kind: Kind, runs: &[Run<'_>], now: Seconds) -> Availability {
+        let usable = || runs.iter().filter(|run| run.is_usable);
+        let in_pools =
+            usable().filter_map(|run| Some(self.parts.get(&kind)?.runs(run.keys.start, run.keys.end)));
+        let pools: BTreeSet<PoolId> = in_pools.flatten().map(|(id, ..)| id).collect();
+        let restrictions: BTreeMap<_, _> =
+            pools.into_iter().flat_map(|id| self.restrictions(id, kind, now)).collect();
+        let mut counts = count_allocated(runs);
+        let withheld = usable().flat_map(|run| {
+            let unallocated =
+                restrictions.range(run.keys.clone()).filter(|(key, _)| !run.is_allocated(**key));
+            unallocated.map(|(_, restriction)| (run.band, *restriction))
         });
-        for key in restrictions.keys() {
-            let band = usize::from(parts.band_of(*key, allocations) == Some(Band::Upper));
-            free[band] = free[band].saturating_sub(1);
-        }
-        Some(Availability {
-            size: bands.map(|(used, unallocated)| used.saturating_add(unallocated)),
-            used: bands.map(|(used, _)| used),
-            free,
-            withheld: Withheld::of(restrictions.into_values()),
-        })
+        counts.withheld = Withheld::of(withheld.map(|(band, restriction)| {
+            counts.free[usize::from(band == Band::Upper)] -= 1;
+            restriction
+        }));
+        counts
     }
 
     /// Counts the values of the pool `name` that are reserved or cooling down at `now`, apart from the allocated ones.
@@ -203,5 +267,92 @@ impl Pools {
             }
         }
         restrictions
+    }
+}
+
+/// The counts as they would be if no value were withheld.
+fn count_allocated(runs: &[Run<'_>]) -> Availability {
+    let mut counts = Availability::default();
+    let add = |count: &mut u64, more| *count = count.saturating_add(more);
+    for run in runs {
+        let (band, values) = (usize::from(run.band == Band::Upper), run.values());
+        add(&mut counts.size[band], values.taken() + values.free());
+        add(&mut counts.used[band], values.taken());
+        if run.is_usable {
+            add(&mut counts.usable, values.taken() + values.free());
+            add(&mut counts.free[band], values.free());
+        }
+    }
+    counts
+}
+
+impl Policy<'_> {
+    /// The availability in a CIDR of a ServiceCIDR.
+    pub fn availability_in_cidr(&self, prefix: ServicePrefix) -> Availability {
+        self.count_range(Kind::of(prefix.family()), bands_of(prefix))
+    }
+
+    /// The availability in the range of node ports `name`.
+    pub fn availability_in_port_range(&self, name: &str) -> Option<Availability> {
+        Some(self.count_range(Kind::Port, self.ledger.ports.bands(name)?))
+    }
+
+    fn count_range(&self, kind: Kind, bands: Bands) -> Availability {
+        let (no_parts, confining) = (Parts::default(), self.pools.confining_pool(kind));
+        let parts = self.pools.parts.get(&kind).unwrap_or(&no_parts);
+        let mut runs = Vec::new();
+        for (band, keys) in [(Band::Lower, bands.lower()), (Band::Upper, bands.upper())] {
+            for (mode, segment) in self.ledger.segments_of(kind).within(keys.clone()) {
+                runs.extend(parts.split(segment.0.max(keys.start), segment.1.min(keys.end)).map(
+                    |(pool, keys)| {
+                        let is_confined =
+                            confining.is_some_and(|confining| self.pools.is_confined(confining, pool));
+                        Run { band, keys, segment, is_usable: mode != Mode::NotReady && !is_confined }
+                    },
+                ));
+            }
+        }
+        self.pools.count(kind, &runs, self.now)
+    }
+
+    /// A warning for each pool of a Service that is filling once the Service has taken `values`. Values that are reserved for it do not
+    /// count, and a pool of one value is meant to be full.
+    pub(crate) fn filling_warnings(&self, membership: Membership, values: &[Value]) -> Vec<String> {
+        let Self { pools, ledger, now } = *self;
+        let warning = |kind: Kind| {
+            let (id, parts) = (membership.pool(kind)?, pools.parts.get(&kind)?);
+            let is_taken = |value: &&Value| {
+                value.kind() == kind
+                    && pools.pool_containing(**value) == Some(id)
+                    && parts.is_in_share(value.kind_and_key().1, ledger, Share::WHOLE)
+                    && pools.active_reservation(**value, now).is_none()
+            };
+            let taken: Vec<Value> = values.iter().filter(is_taken).copied().collect();
+            let size = pools.band_sizes(id, kind, ledger).into_iter().fold(0, u64::saturating_add);
+            let is_filling =
+                |left: u64| !taken.is_empty() && size > 1 && Level::of(size - left, left) != Level::Normal;
+            // Most pools have so many unused values that their cool-downs need not be counted.
+            let unused =
+                [Band::Lower, Band::Upper].map(|band| parts.pool_intervals(id, ledger, band, Share::WHOLE));
+            let unused = unused.iter().flatten().map(Interval::free).fold(0, u64::saturating_add);
+            if !is_filling(unused.saturating_sub(taken.len() as u64)) {
+                return None;
+            }
+            let were_free = taken
+                .iter()
+                .filter(|value| !ledger.contains(**value) && pools.cool_down_of(**value, now).is_none());
+            let left = pools
+                .availability_of(id, kind, ledger, now)?
+                .total_free()
+                .saturating_sub(were_free.count() as u64);
+            is_filling(left).then(|| {
+                format!(
+                    "ServicePool {} is filling: {left} of its {size} {} are left",
+                    pools.name(id),
+                    kind.noun()
+                )
+            })
+        };
+        Kind::ALL.into_iter().filter_map(warning).collect()
     }
 }

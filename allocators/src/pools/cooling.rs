@@ -3,19 +3,19 @@
 //! For a period after its release, called the *cool-down*, a value is available only to the Service that released it. The value is still
 //! remembered after its cool-down, so that the pool can first reuse the value that has been unused for longest.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use k8s_openapi::api::core::v1::Service;
+use service_api::crds::servicepool::MAX_COOL_DOWN;
 use service_api::service::{ports, protocol, spec_of};
 
 use super::{Key, Kind, Seconds};
 pub(crate) use crate::port::references::PortUse;
 use crate::service_key::ServiceKey;
 
-/// The maximum number of released values that a pool remembers. Beyond that, the value that was released first is treated as if it had
-/// never been used.
-const MAX_REMEMBERED: usize = 65_536;
+/// The number of releases that are remembered beyond their cool-down. An older value is then treated as if it had never been used.
+const MAX_REMEMBERED: usize = 4096;
 
 /// The release of a value.
 #[derive(Debug, Clone)]
@@ -27,11 +27,13 @@ pub(crate) struct Release {
     /// The position of a node port among the node ports of its Service. If `port_use` is unknown, the position decides which port gets
     /// the node port back. `port_use` is unknown after a restart if the pool's status has no `coolingPorts`.
     pub(super) position: usize,
+    /// Whether the value only stands in for one that a pool's status counts, but does not list. It may really be free.
+    pub(super) is_assumed: bool,
 }
 
 impl Release {
     pub(super) fn new(owner: Option<ServiceKey>, at: Seconds) -> Self {
-        Self { owner, at, port_use: PortUse::Unknown, position: 0 }
+        Self { owner, at, port_use: PortUse::Unknown, position: 0, is_assumed: false }
     }
 
     pub(crate) fn by(owner: &ServiceKey, at: Seconds) -> Self {
@@ -57,46 +59,51 @@ impl Release {
 }
 
 /// Released values that have the same cool-down. A value is identified by its [`Kind`] and its [`Key`], which is the value as a number.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct Cooling {
     cool_down: Seconds,
     /// The released values. The next two fields are indexes of this map, each in the order of release.
     entries: BTreeMap<(Kind, Key), Release>,
     by_time: BTreeSet<(Seconds, Kind, Key)>,
-    by_owner: HashMap<ServiceKey, BTreeSet<(Seconds, Kind, Key)>>,
+    by_owner: BTreeSet<(ServiceKey, Seconds, Kind, Key)>,
+}
+
+impl Default for Cooling {
+    /// For releases whose cool-down is unknown, and so may be the longest possible one.
+    fn default() -> Self {
+        Self::new(MAX_COOL_DOWN)
+    }
 }
 
 impl Cooling {
     pub(super) fn new(cool_down: Seconds) -> Self {
-        Self { cool_down, ..Self::default() }
+        Self { cool_down, entries: BTreeMap::new(), by_time: BTreeSet::new(), by_owner: BTreeSet::new() }
     }
 
-    /// Adds a value. If there are now too many, evicts and returns the value that was released first.
-    pub(super) fn insert(&mut self, kind: Kind, key: Key, release: Release) -> Option<(Kind, Key)> {
+    pub(super) fn insert(&mut self, kind: Kind, key: Key, release: Release) {
         self.remove(kind, key);
         self.by_time.insert((release.at, kind, key));
-        if let Some(owner) = &release.owner {
-            self.by_owner.entry(owner.clone()).or_default().insert((release.at, kind, key));
-        }
+        self.by_owner.extend(release.owner.clone().map(|owner| (owner, release.at, kind, key)));
         self.entries.insert((kind, key), release);
+    }
+
+    /// If too many releases are remembered, removes and returns the oldest one, unless it is still cooling down at `now`.
+    pub(super) fn forget_oldest(&mut self, now: Seconds) -> Option<(Kind, Key)> {
         if self.entries.len() <= MAX_REMEMBERED {
             return None;
         }
-        let (_, oldest_kind, oldest_key) = *self.by_time.first()?;
-        self.remove(oldest_kind, oldest_key);
-        Some((oldest_kind, oldest_key))
+        let &(at, kind, key) = self.by_time.first()?;
+        (at < self.cooling_release_times(now).start).then(|| {
+            self.remove(kind, key);
+            (kind, key)
+        })
     }
 
     pub(super) fn remove(&mut self, kind: Kind, key: Key) {
         let Some(release) = self.entries.remove(&(kind, key)) else { return };
         self.by_time.remove(&(release.at, kind, key));
-        if let Some(owner) = release.owner
-            && let Some(values) = self.by_owner.get_mut(&owner)
-        {
-            values.remove(&(release.at, kind, key));
-            if values.is_empty() {
-                self.by_owner.remove(&owner);
-            }
+        if let Some(owner) = release.owner {
+            self.by_owner.remove(&(owner, release.at, kind, key));
         }
     }
 
@@ -151,8 +158,9 @@ impl Cooling {
 
     /// The values of a kind that `owner` released, latest first.
     pub(super) fn released_by(&self, owner: &ServiceKey, kind: Kind) -> impl Iterator<Item = Key> {
-        let values = self.by_owner.get(owner).into_iter().flatten().rev();
-        values.filter(move |(_, entry_kind, _)| *entry_kind == kind).map(|(.., key)| *key)
+        let [first, last] = [Seconds::MIN, Seconds::MAX].map(|at| (owner.clone(), at, Kind::V4, 0));
+        let values = self.by_owner.range(first..=last).rev();
+        values.filter(move |(_, _, entry_kind, _)| *entry_kind == kind).map(|(.., key)| *key)
     }
 
     /// When the next cool-down after `now` ends.
@@ -181,7 +189,7 @@ impl Cooling {
         key: Key,
         now: Seconds,
     ) -> Option<(Seconds, Option<&ServiceKey>)> {
-        let release = self.get(kind, key)?;
+        let release = self.get(kind, key).filter(|release| !release.is_assumed)?;
         self.is_cooling(release, now).then(|| (self.end_of(release) - now, release.owner.as_ref()))
     }
 }

@@ -33,6 +33,9 @@ impl Pools {
     }
 
     fn faults_outside(&self, id: PoolId, allocations: &Allocations) -> Vec<PoolFault> {
+        if self.definition(id).is_exported {
+            return Vec::new();
+        }
         // Without any ServiceCIDR the address ranges are unknown, not empty.
         let has_known_ranges = |kind| kind == Kind::Port || allocations.addresses.usage().next().is_some();
         let ranges = (self.definition(id).ranges.iter())
@@ -45,7 +48,7 @@ impl Pools {
     }
 
     /// The kinds of value for which the usage of a pool is reported. A `/0` stands for nothing if the cluster has only the other IP
-    /// family, so its kind is left out.
+    /// family, so its kind is left out. An exported pool has no usage.
     pub(super) fn reported_kinds(&self, id: PoolId, allocations: &Allocations) -> impl Iterator<Item = Kind> {
         Kind::ALL.into_iter().filter(move |kind| {
             let (addresses, family) = (&allocations.addresses, family_of(*kind));
@@ -53,7 +56,7 @@ impl Pools {
                 && !addresses.has_ranges(family)
                 && addresses.has_ranges(prefix::other(family));
             let mut ranges = self.definition(id).ranges.iter().filter(|range| range.kind == *kind);
-            !(is_missing && ranges.all(PoolRange::is_everything))
+            !(self.definition(id).is_exported || (is_missing && ranges.all(PoolRange::is_everything)))
         })
     }
 

@@ -7,8 +7,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use service_api::crds::is_exported;
 use service_api::crds::servicepool::ServicePoolSpec;
 use service_api::crds::{Fallback, ServicePool};
 use service_api::labels::Selector;
@@ -146,12 +147,21 @@ pub(super) struct Definition {
     pub(super) cool_down: Seconds,
     pub(super) fallback: Fallback,
     pub(super) exclusive: bool,
+    /// Whether only the reservations apply; see [`super::exported`].
+    pub(super) is_exported: bool,
 }
 
 impl Definition {
     /// Parses an object. Invalid ranges and selectors are left out, and returned as faults.
     pub(super) fn parse(object: &ServicePool) -> (Self, Vec<PoolFault>) {
         let (spec, mut errors) = (&object.spec, Vec::new());
+        if is_exported(&object.metadata) {
+            let addresses = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())]
+                .map(|all| PoolRange::from_cidr(all, None));
+            let ranges =
+                addresses.into_iter().chain([PoolRange::from_ports(NodePortRange::ALL, None)]).collect();
+            return (Self::exported(object.metadata.name.clone().unwrap_or_default(), ranges), Vec::new());
+        }
         let ranges = parse_ranges(spec, &mut errors);
         let namespace_selector =
             parse_selector("namespaceSelector", spec.namespace_selector.as_ref(), &mut errors);
@@ -169,6 +179,7 @@ impl Definition {
             cool_down: if can_have_members { spec.cool_down_seconds } else { 0 },
             fallback: spec.fallback,
             exclusive: can_have_members && spec.exclusive,
+            is_exported: false,
         };
         let faults =
             errors.into_iter().map(|text| PoolFault { pool: definition.name.clone(), text }).collect();
@@ -178,6 +189,10 @@ impl Definition {
     /// A pool that selects no Service, because the caller decides which Services may use the pool.
     pub(super) fn without_members(name: String, ranges: Vec<PoolRange>, cool_down: Seconds) -> Self {
         Self { name, ranges, cool_down, service_selector: None, ..Self::parse(&ServicePool::default()).0 }
+    }
+
+    pub(super) fn exported(name: String, ranges: Vec<PoolRange>) -> Self {
+        Self { is_exported: true, ..Self::without_members(name, ranges, 0) }
     }
 
     /// Whether the pool selects a Service with the labels `service`, in a namespace with the labels `namespace`.
@@ -190,9 +205,15 @@ impl Definition {
             && self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(namespace))
     }
 
+    pub(super) fn selects_every_service(&self) -> bool {
+        [&self.service_selector, &self.namespace_selector]
+            .into_iter()
+            .all(|selector| selector.as_ref().is_some_and(Selector::is_empty))
+    }
+
     /// Of two pools, the one with the smaller rank takes precedence.
-    pub(super) fn rank(&self) -> (Reverse<i32>, &str) {
-        (Reverse(self.priority), &self.name)
+    pub(super) fn rank(&self) -> (bool, Reverse<i32>, &str) {
+        (self.is_exported, Reverse(self.priority), &self.name)
     }
 
     /// Whether the spec has the value, even if the value belongs to another pool.

@@ -12,7 +12,6 @@ use k8s_openapi::api::core::v1::Service;
 use super::segments::Ranges as _;
 use super::{Band, FieldValue, Kind, Origin, Policy, PoolId, Value, fields_of};
 use crate::service_key::ServiceKey;
-use crate::spec;
 
 /// Why a Service got a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,7 +107,7 @@ impl Policy<'_> {
         values: &[Value],
         requested: &[Value],
     ) -> Vec<Allocated> {
-        let key = spec::key(service);
+        let key = ServiceKey::of(service);
         let membership = self.pools.membership_of(service, namespace);
         let values: BTreeSet<&Value> = values.iter().collect();
         let describe = |subject: FieldValue| {
@@ -140,7 +139,7 @@ impl Policy<'_> {
             Some(id) if self.pools.pool_containing(value) == Some(id) => Reason::Pool,
             Some(id) => Reason::Fallback {
                 pool: self.pools.name(id).to_owned(),
-                is_usable: self.band_sizes(id, value.kind()) != [0, 0],
+                is_usable: self.pools.band_sizes(id, value.kind(), self.ledger) != [0, 0],
             },
         }
     }
@@ -158,17 +157,13 @@ impl Policy<'_> {
     /// there is no upper band.
     fn tried_upper_band_first(&self, reason: &Reason, own_pool: Option<PoolId>, kind: Kind) -> bool {
         match (reason, own_pool) {
-            (Reason::Pool, Some(id)) => matches!(self.band_sizes(id, kind), [_, upper] if upper > 0),
+            (Reason::Pool, Some(id)) => {
+                matches!(self.pools.band_sizes(id, kind, self.ledger), [_, upper] if upper > 0)
+            }
             (Reason::Fallback { .. } | Reason::SharedRange, _) => {
                 !self.ledger.band_segments(kind, Band::Upper).is_empty()
             }
             _ => false,
         }
-    }
-
-    /// The numbers of usable values in the lower and the upper band of a pool.
-    fn band_sizes(&self, id: PoolId, kind: Kind) -> [u64; 2] {
-        let usage = self.pools.band_usage(id, kind, self.ledger);
-        usage.unwrap_or_default().map(|(used, free)| used.saturating_add(free))
     }
 }

@@ -19,9 +19,11 @@
 //! | Record allocations, releases and holds | [`Pools::mark_allocated`], [`Pools::mark_released`] | `state`, `parts`, `cooling` |
 //! | Choose the values of a Service | [`Chooser`] | `chooser`, `ports`, `share` |
 //! | Check the values that a Service has or requests | [`Policy`] | `policy`, `members` |
-//! | Make a Service wait for its pool | [`Pools::check_required`] | `required` |
+//! | Find the exported reservations that cannot be honored | [`Policy::blocked_reservations`] | `exported` |
+//! | Make a Service wait for its pool | [`crate::admission`] | `required` |
 //! | Describe an allocation for the log | [`Policy::describe`] | `describe`, `field`, `origin` |
-//! | Report how full a pool is | [`Pools::usage`], [`Pools::availability`] | `usage`, `availability`, `users` |
+//! | Count the free values of a pool or a range | [`Pools::availability`], [`Policy::shared`] | `availability`, `shared`, `level`, `users` |
+//! | Say why a value is not free | [`Policy::why_unavailable`] | `unavailable` |
 
 mod availability;
 mod chooser;
@@ -29,8 +31,10 @@ mod cooling;
 mod coverage;
 mod define;
 mod describe;
+mod exported;
 mod field;
 mod holder;
+mod level;
 mod load_balancer;
 mod members;
 mod origin;
@@ -42,10 +46,11 @@ mod required;
 mod reservations;
 mod segments;
 mod share;
+mod shared;
 mod state;
 mod status;
 mod tied;
-mod usage;
+mod unavailable;
 mod users;
 
 use std::cmp::Reverse;
@@ -71,16 +76,20 @@ pub use availability::{Availability, Withheld};
 pub use chooser::{Chooser, Hints, Shortage};
 pub use define::PoolFault;
 pub use describe::{Allocated, Reason};
+pub use exported::BlockedReservation;
 pub use field::{Field, FieldValue, fields_of, object_name};
 pub use holder::taken_warning;
+pub use level::Level;
 pub use origin::{Origin, Scope};
 pub use policy::{Membership, Policy, Violation, is_system_service, values_of};
-pub use required::{REQUIRE_POOL, UnmetRequirement, allocates, required_pool};
+pub use required::{REQUIRE_POOL, UnmetRequirement, required_pool};
 pub use reservations::{UnusedCause, UnusedReservation};
 pub use share::{Share, ShareError};
 pub use state::SCRATCH_NAMESPACE_PREFIX;
+pub(crate) use status::Unlisted;
+pub(crate) use tied::RESERVED_PORTS;
 pub use tied::{ReservedPort, have_same_rules};
-pub use usage::{Level, PoolUsage};
+pub use unavailable::Unavailable;
 pub use users::PoolUsers;
 
 /// The maximum number of other pools that a message names.
@@ -113,6 +122,8 @@ pub struct Pools {
     /// The released values that have lost their keeper. They are not withheld, but their cool-down continues if another pool takes them
     /// over. So the writes that rename or split a pool can come in any order.
     dormant: Cooling,
+    /// The pools whose status omits releases of a kind, each with the time of the latest such release.
+    unlisted: BTreeMap<(PoolId, Kind), Seconds>,
     /// For load balancer addresses, a pool of the addresses that no Service may have.
     exclusions: Option<PoolId>,
     /// The reservations for each Service, including reservations that are invalid or have expired.
@@ -198,7 +209,9 @@ impl Pools {
         let id = PoolId(self.definitions.len());
         self.order.push(id);
         self.by_name.entry(definition.name.clone()).or_insert(id);
-        self.selectors.add(id, &definition.required_labels);
+        if !definition.is_exported {
+            self.selectors.add(id, &definition.required_labels);
+        }
         self.selects_namespaces |= definition.selects_namespaces;
         if definition.exclusive || definition.cool_down > 0 {
             self.withheld_kinds.extend(definition.ranges.iter().map(|range| range.kind));
@@ -210,7 +223,9 @@ impl Pools {
     fn push(&mut self, definition: Definition, object: &ServicePool) {
         let id = PoolId(self.definitions.len());
         for range in &definition.ranges {
-            if let Some(other) = self.parts.entry(range.kind).or_default().add(id, range) {
+            if let Some(other) = self.parts.entry(range.kind).or_default().add(id, range)
+                && !definition.is_exported
+            {
                 // `other` can be this same pool, which is not in `self.definitions` yet.
                 let other = &self.definitions.get(other.0).unwrap_or(&definition).name;
                 self.faults.push(PoolFault {
@@ -246,7 +261,7 @@ impl Pools {
     ///
     /// They do if `pool` has values of this kind, or if any pool can withhold such values. A pool can withhold values if it is exclusive,
     /// has a cool-down or has reservations.
-    pub fn restricts(&self, pool: Option<PoolId>, kind: Kind) -> bool {
+    pub(crate) fn restricts(&self, pool: Option<PoolId>, kind: Kind) -> bool {
         pool.is_some_and(|id| self.definition(id).has(kind))
             || self.withheld_kinds.contains(&kind)
             || keys_of_kind(&self.reserved, kind).next().is_some()
@@ -262,11 +277,13 @@ impl Pools {
         self.pool_containing(value).map(|id| self.name(id))
     }
 
-    /// The names of the pools whose status depends on a value: the pool that it belongs to, and the pool whose cool-down applies to it.
+    /// The names of the pools whose status depends on a value: the pool that it belongs to, the pool whose cool-down applies to it, and
+    /// those that reserve it.
     pub fn accounting_for(&self, value: Value) -> impl Iterator<Item = &str> {
         let (kind, key) = value.kind_and_key();
         let keeper = self.pool_and_keeper(kind, key).map(|(_, keeper)| keeper);
-        self.pool_at(kind, key).into_iter().chain(keeper).map(|id| self.name(id))
+        let reserving = self.reserved.get(&(kind, key)).into_iter().flatten().map(|reserved| reserved.pool);
+        self.pool_at(kind, key).into_iter().chain(keeper).chain(reserving).map(|id| self.name(id))
     }
 
     fn pool_containing(&self, value: Value) -> Option<PoolId> {
@@ -275,7 +292,7 @@ impl Pools {
     }
 
     fn pool_at(&self, kind: Kind, key: Key) -> Option<PoolId> {
-        self.parts.get(&kind)?.pool_of(key)
+        self.parts.get(&kind)?.pool_of(key).filter(|id| !self.definition(*id).is_exported)
     }
 
     fn ids(&self) -> impl Iterator<Item = PoolId> {

@@ -69,7 +69,7 @@ impl Origin {
     pub fn in_pool(pools: &Pools, allocations: &Allocations, value: Value) -> Option<Self> {
         let (kind, key) = value.kind_and_key();
         let parts = pools.parts.get(&kind)?;
-        let id = parts.pool_of(key)?;
+        let id = pools.pool_at(kind, key)?;
         let band = match parts.band_of(key, allocations) {
             Some(band) => parts.has_lower_band(id, allocations).then_some(band),
             // A `StaticOnly` range counts as a lower band, because both are left for requests.

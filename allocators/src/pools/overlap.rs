@@ -16,7 +16,9 @@ impl Pools {
     /// probably a mistake. It is not one of the [faults](Self::faults), because the pool still works. A range that is lost entirely
     /// is a fault, and is left out here.
     pub fn ties(&self, name: &str) -> Vec<String> {
-        let Some(id) = self.id_of(name) else { return Vec::new() };
+        let Some(id) = self.id_of(name).filter(|id| !self.definition(*id).is_exported) else {
+            return Vec::new();
+        };
         let is_tie =
             |overlap: &Overlap| self.definition(overlap.winner).priority == self.definition(id).priority;
         let ranges = self.definition(id).ranges.iter();

@@ -16,7 +16,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use super::define::PoolRange;
-use super::segments::{Ranges, Segment};
+use super::segments::{Ranges, Run, Segment};
 use super::{Key, Kind, PoolId, Share};
 use crate::bands::Band;
 use crate::free::FreeSet;
@@ -302,18 +302,20 @@ impl Parts {
         intervals
     }
 
-    /// The numbers of allocated and unallocated values of a pool inside `ranges`, for its lower and then its upper band.
-    /// Returns `None` if the pool has no values of this kind.
-    pub(super) fn usage(&self, pool: PoolId, ranges: &dyn Ranges) -> Option<[(u64, u64); 2]> {
+    /// The values of a pool inside `ranges`, or `None` if the pool has no values of this kind.
+    pub(super) fn runs_of<'a>(&self, pool: PoolId, ranges: &'a dyn Ranges) -> Option<Vec<Run<'a>>> {
         self.of_pool(pool).next()?;
-        let mut usage = [(0_u64, 0_u64); 2];
-        for Piece { band, keys, segment: (first, _, allocated), .. } in
-            self.of_pool(pool).flat_map(|part| part.all_pieces(ranges))
-        {
-            let values = Interval::new(allocated, first, keys.start, keys.end);
-            let (used, free) = &mut usage[usize::from(band == Band::Upper)];
-            (*used, *free) = (used.saturating_add(values.taken()), free.saturating_add(values.free()));
-        }
-        Some(usage)
+        let pieces = self.of_pool(pool).flat_map(|part| part.all_pieces(ranges));
+        Some(
+            pieces
+                .map(|Piece { band, keys, segment, .. }| Run { band, keys, segment, is_usable: true })
+                .collect(),
+        )
+    }
+
+    /// Splits `start..end` where a part begins or ends. Each run of keys comes with its pool, if it has one.
+    pub(super) fn split(&self, start: Key, end: Key) -> impl Iterator<Item = (Option<PoolId>, Range<Key>)> {
+        let gaps = self.gaps(start, end).into_iter().map(|(start, end)| (None, start..end));
+        self.runs(start, end).map(|(pool, start, end)| (Some(pool), start..end)).chain(gaps)
     }
 }

@@ -108,7 +108,11 @@ impl Pools {
             if owner == service {
                 return Ok(());
             }
-            return Err(PoolRefusal::Reserved { value, owner: owner.clone(), pool: name(*pool) });
+            return Err(PoolRefusal::Reserved {
+                value,
+                owner: owner.seen_from(service.namespace()),
+                pool: name(*pool),
+            });
         }
         let Some(selection) = selection else { return Ok(()) };
         let (kind, key) = value.kind_and_key();
@@ -129,7 +133,8 @@ impl Pools {
             && let Some(cooling) = self.cooling.get(&(pool, keeper))
             && let Some((left, owner)) = cooling.remaining_for(kind, key, service, now)
         {
-            return Err(PoolRefusal::Cooling { value, owner: owner.cloned(), pool: name(keeper), left });
+            let owner = owner.map(|owner| owner.seen_from(service.namespace()));
+            return Err(PoolRefusal::Cooling { value, owner, pool: name(keeper), left });
         }
         match selection.membership.pool(kind) {
             Some(id)
@@ -192,6 +197,18 @@ impl Violation {
         }
     }
 
+    /// The message for a reader who sees all namespaces. Unlike the displayed one, it always names the Service that has a claim to the value.
+    pub fn full_message(&self) -> String {
+        let mut full = self.clone();
+        if let Rule::Pool(
+            PoolRefusal::Reserved { owner, .. } | PoolRefusal::Cooling { owner: Some(owner), .. },
+        ) = &mut full.rule
+        {
+            owner.reveal();
+        }
+        full.to_string()
+    }
+
     /// Whether `fallback: Allowed` permits the value.
     pub fn is_fallback(&self) -> bool {
         self.rule == Rule::Fallback
@@ -233,7 +250,7 @@ impl Policy<'_> {
     pub fn violations(&self, service: &Service, namespace: Option<&Labels>) -> Vec<Violation> {
         let no_labels = Labels::new();
         self.check(
-            &spec::key(service),
+            &ServiceKey::of(service),
             service.metadata.labels.as_ref().unwrap_or(&no_labels),
             namespace,
             values_of(service),

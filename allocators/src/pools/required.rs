@@ -1,13 +1,11 @@
-//! The annotation that makes a Service wait for its pool. The webhook, the allocation controller, the lab and the diagnostics all apply it.
+//! The annotation that makes a Service wait for its pool.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
 use service_api::names::dns_subdomain;
-use service_api::service::{needs_health_check, policy, ports, spec_of};
 
-use super::{Pools, values_of};
-use crate::spec;
+use super::Pools;
 
 /// On a Namespace or a Service, names a ServicePool that must exist and select the Service before the Service gets a value.
 pub const REQUIRE_POOL: &str = "service-control-plane.io/require-pool";
@@ -45,27 +43,13 @@ pub fn required_pool(annotations: Option<&BTreeMap<String, String>>) -> Option<&
     annotations?.get(REQUIRE_POOL).map(String::as_str)
 }
 
-/// Whether a request certainly allocates a cluster IP or a node port. For an update, `new` must already have the values that it keeps.
-///
-/// A change to `PreferDualStack` counts only once its second address is filled in, because the cluster may have one IP family.
-pub fn allocates(new: &Service, old: Option<&Service>) -> bool {
-    let spec = spec_of(new);
-    let is_unset = |port: Option<i32>| port.unwrap_or(0) == 0;
-    let addresses = if policy(spec) == "RequireDualStack" { 2 } else { 1 };
-    let held = old.map_or_default(values_of);
-    (spec::holds_addresses(spec) && spec::held_addresses(spec).len() < addresses)
-        || (spec::allocates_node_ports(spec) && ports(spec).iter().any(|port| is_unset(port.node_port)))
-        || (needs_health_check(spec) && is_unset(spec.health_check_node_port))
-        || values_of(new).iter().any(|value| !held.contains(value))
-}
-
 impl Pools {
     /// Checks the annotation [`REQUIRE_POOL`] of a Service, and that of its namespace, which is `by_namespace`. If the namespace's labels
     /// are unknown, the pool only has to exist.
     ///
     /// # Errors
     /// If either annotation is invalid, or its pool is missing or does not select the Service.
-    pub fn check_required(
+    pub(crate) fn check_required(
         &self,
         service: &Service,
         namespace_labels: Option<&BTreeMap<String, String>>,

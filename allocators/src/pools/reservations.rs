@@ -73,7 +73,7 @@ pub enum UnusedCause {
 }
 
 /// The value that a reservation names, or `None` unless the reservation has exactly one valid address or node port.
-fn value_of(reservation: &Reservation) -> Option<Value> {
+pub(super) fn value_of(reservation: &Reservation) -> Option<Value> {
     match (&reservation.address, reservation.node_port) {
         (Some(text), None) => spec::address(text).map(Value::Address),
         (None, Some(port)) => assigned_node_port(Some(port)).map(Value::Port),
@@ -95,11 +95,6 @@ impl Pools {
     /// The Service that the value is reserved for.
     pub fn reserved_for(&self, value: Value) -> Option<&ServiceKey> {
         self.reserved.get(&value.kind_and_key())?.first().map(|reserved| &reserved.owner)
-    }
-
-    /// The Service that the value is reserved for at `now`, and the expiry time of that reservation.
-    pub fn reservation_of(&self, value: Value, now: Seconds) -> Option<(&ServiceKey, Option<Seconds>)> {
-        self.active_reservation(value, now).map(|reserved| (&reserved.owner, reserved.until))
     }
 
     /// Describes the reservation of a value at `now`, as in `reserved for Service shop/till (port https)`. The pool is named if the value
@@ -137,31 +132,45 @@ impl Pools {
         for reservation in reservations {
             let owner = ServiceKey::new(&*reservation.namespace, &*reservation.name);
             let until = reservation.until.as_ref().map(|time| time.0.as_second());
-            let value = self.validate(id, &owner, reservation).and_then(|value| {
-                self.add_reservation(value, Reserved { pool: id, owner: owner.clone(), until, port: None })
-            });
-            if let Err(text) = &value {
-                self.faults.push(PoolFault { pool: self.name(id).to_owned(), text: text.clone() });
-            }
+            let value = match self.validate(id, &owner, reservation) {
+                Ok(value) => self
+                    .add_reservation(value, Reserved { pool: id, owner: owner.clone(), until, port: None }),
+                Err(text) => {
+                    self.faults.push(PoolFault { pool: self.name(id).to_owned(), text: text.clone() });
+                    Err(text)
+                }
+            };
             let declared = DeclaredReservation { pool: id, reservation: reservation.clone(), value };
             self.declared.entry(owner).or_default().push(declared);
         }
     }
 
-    /// Adds a reservation after the others of its value. If one of those is for another Service, this returns a message about the
-    /// conflict, and the new reservation applies only once they have expired.
+    /// Adds a reservation after the others of its value. If one of those is for another Service, the new reservation applies only once
+    /// they have expired. That is a fault, and the error is the message for the new reservation's Service.
     fn add_reservation(&mut self, value: Value, new: Reserved) -> Result<Value, String> {
         let (kind, key) = value.kind_and_key();
         let mut earlier = self.reserved.get(&(kind, key)).into_iter().flatten();
-        let conflict =
-            earlier.find(|other| other.owner != new.owner).map(|Reserved { pool, owner, .. }| {
-                let other_pool = if *pool == new.pool {
+        let conflict = earlier.find(|other| other.owner != new.owner).cloned().map(
+            |Reserved { pool, owner, .. }| {
+                let by = if pool == new.pool {
                     String::new()
                 } else {
-                    format!(" by the pool {}", self.name(*pool))
+                    format!(" by the pool {}", self.name(pool))
                 };
-                format!("{value} is reserved for Service {owner}{other_pool} as well as for {}", new.owner)
-            });
+                let describe = |reader: &ServiceKey| {
+                    format!(
+                        "{value} is reserved for {}{by} as well as for {}",
+                        owner.seen_from(reader.namespace()),
+                        new.owner
+                    )
+                };
+                if !self.definition(new.pool).is_exported {
+                    self.faults
+                        .push(PoolFault { pool: self.name(new.pool).to_owned(), text: describe(&owner) });
+                }
+                describe(&new.owner)
+            },
+        );
         let of_owner = self.reserved_by_service.entry(new.owner.clone()).or_default();
         if !of_owner.contains(&(kind, key)) {
             of_owner.push((kind, key));
@@ -198,7 +207,8 @@ impl Pools {
             return Err(invalid("namespace or name"));
         }
         let value = value_of(reservation).ok_or_else(|| invalid("address or node port"))?;
-        if !self.lists(id, value) || self.exclusions.is_some_and(|exclusions| self.lists(exclusions, value)) {
+        let is_listed = self.definition(id).is_exported || self.lists(id, value);
+        if !is_listed || self.exclusions.is_some_and(|exclusions| self.lists(exclusions, value)) {
             return Err(format!("the reservation of {value} for Service {owner} is outside of the pool"));
         }
         Ok(value)
@@ -213,7 +223,7 @@ impl Policy<'_> {
     /// For an update, `old` is the stored Service. Nothing is reported if the spec is unchanged, and the cause
     /// [`UnusedCause::OtherValue`] is reported only if the Service's values have changed.
     pub fn unused_reservations(&self, service: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
-        let owner = spec::key(service);
+        let owner = ServiceKey::of(service);
         let Some(declared) = self.pools.declared.get(&owner) else { return Vec::new() };
         if old.is_some_and(|old| old.spec == service.spec) {
             return Vec::new();
@@ -236,7 +246,7 @@ impl Policy<'_> {
     /// Reports a Service that has or needs node ports, if none of its ties matches a port. That is probably a mistake in the ties. If one
     /// tie matches, the others are assumed to wait for ports that will be added later.
     pub fn unmatched_ties(&self, service: &Service) -> Option<UnusedReservation> {
-        let (owner, spec) = (spec::key(service), spec_of(service));
+        let (owner, spec) = (ServiceKey::of(service), spec_of(service));
         let ties = self.pools.ties_of(&owner, self.now);
         let first = ties.first()?;
         let has_health_check = needs_health_check(spec);
@@ -269,7 +279,7 @@ impl Policy<'_> {
         old: Option<&Service>,
         requested: &[Value],
     ) -> Vec<String> {
-        let owner = spec::key(service);
+        let owner = ServiceKey::of(service);
         if !self.pools.has_reservations(&owner) {
             return Vec::new();
         }
@@ -333,7 +343,7 @@ impl Policy<'_> {
 
     /// Explains why the Service does not use a reservation. Returns `None` if the Service has no use for the value.
     fn explain_unused(&self, declared: &DeclaredReservation, service: &Service) -> Option<UnusedReservation> {
-        let owner = &spec::key(service);
+        let owner = &ServiceKey::of(service);
         let pool = self.pools.name(declared.pool);
         let unused = |cause, text: &str| {
             let message = format!("ServicePool {pool}: {text}");
@@ -366,7 +376,7 @@ impl Policy<'_> {
 
     /// Names an unreserved value that the Service has instead of `value`.
     fn explain_other_value(&self, service: &Service, value: Value) -> Option<String> {
-        let owner = spec::key(service);
+        let owner = ServiceKey::of(service);
         let other = values_of(service).into_iter().find(|other| {
             other.kind() == value.kind() && self.pools.reserving_pool(&owner, *other, self.now).is_none()
         })?;

@@ -10,8 +10,10 @@ use smallvec::SmallVec;
 
 use super::{Key, Kind};
 use crate::bands::Band;
+use crate::bands::Bands;
 use crate::free::FreeSet;
 use crate::ip::AddressLedger;
+use crate::pick::Interval;
 use crate::plan::Allocations;
 use crate::port::{NodePortRange, PortLedger};
 use crate::prefix::{Family, number};
@@ -20,6 +22,25 @@ use crate::value::address_at;
 
 /// Consecutive values in one band of the ranges: the first key, the exclusive end, and the set of the values that are allocated.
 pub(super) type Segment<'a> = (Key, Key, &'a FreeSet);
+
+/// Consecutive values that are counted together.
+pub(super) struct Run<'a> {
+    pub(super) band: Band,
+    pub(super) keys: Range<Key>,
+    /// The segment that contains `keys`.
+    pub(super) segment: Segment<'a>,
+    pub(super) is_usable: bool,
+}
+
+impl Run<'_> {
+    pub(super) fn values(&self) -> Interval<'_> {
+        Interval::new(self.segment.2, self.segment.0, self.keys.start, self.keys.end)
+    }
+
+    pub(super) fn is_allocated(&self, key: Key) -> bool {
+        u64::try_from(key - self.segment.0).is_ok_and(|offset| self.segment.2.contains(offset))
+    }
+}
 
 /// The keys of all addresses of a CIDR. The key of an address is its number minus one, so the all-zero address is left out.
 pub(super) fn keys_of_cidr(cidr: ipnet::IpNet) -> Range<Key> {
@@ -36,6 +57,11 @@ pub(super) trait Ranges {
 
     /// The keys of each range that contains `key`. A CIDR includes its network and broadcast addresses.
     fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<Range<Key>, 2>;
+
+    /// The name and the bands of each range whose values are allocated only on request.
+    fn static_ranges(&self, _kind: Kind) -> Vec<(&str, Bands)> {
+        Vec::new()
+    }
 
     /// The segments of one band.
     fn band_segments(&self, kind: Kind, band: Band) -> Vec<Segment<'_>> {
@@ -65,6 +91,11 @@ impl Ranges for AddressLedger {
 }
 
 impl Ranges for PortLedger {
+    fn static_ranges(&self, _kind: Kind) -> Vec<(&str, Bands)> {
+        let ranges = self.named_ranges().filter(|(.., role)| *role == Role::StaticOnly);
+        ranges.filter_map(|(name, ..)| Some((name, self.bands(name)?))).collect()
+    }
+
     fn segments_of(&self, _kind: Kind) -> &Segments {
         self.segments()
     }
@@ -87,6 +118,10 @@ impl Allocations {
 }
 
 impl Ranges for Allocations {
+    fn static_ranges(&self, kind: Kind) -> Vec<(&str, Bands)> {
+        self.ranges_of(kind).static_ranges(kind)
+    }
+
     fn segments_of(&self, kind: Kind) -> &Segments {
         self.ranges_of(kind).segments_of(kind)
     }

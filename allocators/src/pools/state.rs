@@ -46,10 +46,18 @@ impl Pools {
 
     /// Stores the release of a value, even if the value has no cool-down at present.
     pub(super) fn remember(&mut self, kind: Kind, key: Key, release: Release) {
-        if let Some((evicted_kind, evicted_key)) = self.releases_mut(kind, key).insert(kind, key, release) {
-            self.update_availability(evicted_kind, evicted_key, false);
-        }
+        self.releases_mut(kind, key).insert(kind, key, release);
         self.update_availability(kind, key, false);
+    }
+
+    /// Forgets the oldest releases of each pool that remembers too many.
+    pub(crate) fn forget_old_releases(&mut self, now: Seconds) {
+        let all = self.cooling.values_mut().chain([&mut self.dormant]);
+        let forgotten: Vec<_> =
+            all.flat_map(|cooling| std::iter::from_fn(|| cooling.forget_oldest(now))).collect();
+        for (kind, key) in forgotten {
+            self.update_availability(kind, key, false);
+        }
     }
 
     /// The releases among which the release of this value is stored.
@@ -60,7 +68,7 @@ impl Pools {
     }
 
     /// The seconds for which the value is still cooling down at `now`, and the Service that released it, if that is known.
-    pub fn cool_down_of(&self, value: Value, now: Seconds) -> Option<(Seconds, Option<&ServiceKey>)> {
+    pub(super) fn cool_down_of(&self, value: Value, now: Seconds) -> Option<(Seconds, Option<&ServiceKey>)> {
         let (kind, key) = value.kind_and_key();
         self.cooling_of(kind, key)?.remaining(kind, key, now)
     }
@@ -132,8 +140,9 @@ impl Pools {
         }
     }
 
-    /// Ends the holds and the reservations that have expired at `now`.
+    /// Ends the holds and the reservations that have expired at `now`, and forgets old releases.
     pub fn advance(&mut self, now: Seconds, allocations: &Allocations) {
+        self.forget_old_releases(now);
         while let Some(&(until, kind, key)) = self.holds_by_expiry.first()
             && until <= now
         {

@@ -4,11 +4,15 @@
 
 use std::cmp::Reverse;
 
+use service_api::crds::Fill;
 use service_api::crds::ServicePool;
+use service_api::crds::servicepool::MAX_COOLING;
 use service_api::crds::servicepool::{CoolingPort, CoolingValue};
 
 use super::cooling::{PortUse, Release};
+use super::{Band, PoolId, Share};
 use super::{Key, Kind, Pools, Seconds, Value};
+use crate::pick::Interval;
 use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
 
@@ -17,15 +21,93 @@ fn owner_of(saved: &CoolingValue) -> Option<ServiceKey> {
     saved.service.split_once('/').map(|(namespace, name)| ServiceKey::new(namespace, name))
 }
 
+/// A status that differs from the computed counts by more values than this is not taken as evidence of how many are cooling down.
+const MAX_STAND_INS: u64 = 65_536;
+
+/// The releases that a status omits, because its list `coolingDown` is full.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Unlisted {
+    /// None of them happened after this time.
+    latest: Seconds,
+    /// Whether the status describes the pool's current spec.
+    is_current: bool,
+}
+
+impl Unlisted {
+    /// Returns `None` if the list is complete.
+    pub(crate) fn of(listed: &[CoolingValue], is_current: bool) -> Option<Self> {
+        let latest = listed.iter().map(|value| value.since).min().filter(|_| listed.len() >= MAX_COOLING)?;
+        Some(Self { latest, is_current })
+    }
+
+    /// As many of the `unused` values as must be cooling down if `free` values seem free, but the status says `saved`. Returns `None` if
+    /// none must be.
+    pub(crate) fn stand_ins(
+        self,
+        unused: impl Iterator<Item = Value>,
+        free: u64,
+        saved: Fill,
+    ) -> Option<Vec<Value>> {
+        let missing = free.saturating_sub(saved.free.unsigned_abs());
+        let count = if self.is_current && missing <= MAX_STAND_INS { missing } else { 0 };
+        (missing > 0).then(|| unused.take(count.try_into().unwrap_or_default()).collect())
+    }
+}
+
 impl Pools {
-    /// The pools of these objects, with the allocated values of `allocations` and the cool-downs that the objects have saved.
-    pub fn restored(objects: &[ServicePool], allocations: &Allocations) -> Self {
+    /// The pools of these objects at `now`, with the allocated values of `allocations` and the cool-downs that the objects have saved. This
+    /// is for reports: where a status omits cool-downs, other values stand in for them, so that the counts are right.
+    pub fn restored(objects: &[ServicePool], allocations: &Allocations, now: Seconds) -> Self {
         let mut pools = Self::new(objects);
         pools.adopt(&Self::default(), allocations);
         for object in objects {
             pools.restore(object, allocations);
         }
+        for object in objects {
+            pools.restore_unlisted(object, allocations, now);
+        }
         pools
+    }
+
+    fn restore_unlisted(
+        &mut self,
+        object: &ServicePool,
+        allocations: &Allocations,
+        now: Seconds,
+    ) -> Option<()> {
+        let (status, id) = (object.status.as_ref()?, self.id_of(object.metadata.name.as_deref()?)?);
+        let unlisted =
+            Unlisted::of(&status.cooling_down, status.observed_generation == object.metadata.generation)?;
+        for (kind, saved) in [(Kind::V4, status.v4), (Kind::V6, status.v6), (Kind::Port, status.node_ports)] {
+            let Some((saved, values)) = saved.zip(self.availability_of(id, kind, allocations, now)) else {
+                continue;
+            };
+            for (band, free, saved) in
+                [(Band::Lower, values.free[0], saved.lower), (Band::Upper, values.free[1], saved.upper)]
+            {
+                let intervals = self.parts.get(&kind)?.pool_intervals(id, allocations, band, Share::WHOLE);
+                let unused =
+                    intervals.iter().flat_map(Interval::iter).filter_map(|key| Value::from_key(kind, key));
+                if let Some(stand_ins) = unlisted.stand_ins(unused, free, saved) {
+                    self.assume_cooling(id, kind, unlisted, stand_ins);
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Records that any unallocated value of this kind in the pool may be cooling down, and counts `stand_ins` as doing so.
+    pub(crate) fn assume_cooling(
+        &mut self,
+        id: PoolId,
+        kind: Kind,
+        unlisted: Unlisted,
+        stand_ins: Vec<Value>,
+    ) {
+        self.unlisted.insert((id, kind), unlisted.latest);
+        for (kind, key) in stand_ins.into_iter().map(Value::kind_and_key) {
+            self.remember(kind, key, Release { is_assumed: true, ..Release::new(None, unlisted.latest) });
+        }
     }
 
     /// Restores the cool-downs from `status.coolingDown`, even of values that have moved to another pool. Skips a value that is allocated,

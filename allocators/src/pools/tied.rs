@@ -5,6 +5,7 @@ use std::fmt;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use serde::Serialize;
 use service_api::crds::ServicePool;
+use service_api::crds::is_exported;
 use service_api::names::dns_label;
 use service_api::service::{ports, spec_of};
 
@@ -13,7 +14,7 @@ use super::{Key, Kind, PoolFault, PoolId, Pools, Seconds, Value, keys_of_kind};
 use crate::service_key::ServiceKey;
 use crate::spec::port_name;
 
-pub(super) const RESERVED_PORTS: &str = "service-control-plane.io/reserved-ports";
+pub(crate) const RESERVED_PORTS: &str = "service-control-plane.io/reserved-ports";
 /// No port has this name, because the names of ports are lower case.
 const HEALTH_CHECK: &str = "healthCheckNodePort";
 
@@ -45,6 +46,13 @@ impl TiedPort {
         } else {
             dns_label(text).is_empty().then(|| Self::Name(text.to_owned()))
         }
+    }
+
+    /// The right side of the annotation's entry for `port`. `None` stands for the health check.
+    pub(super) fn entry_for(port: Option<&ServicePort>) -> String {
+        let Some(port) = port else { return HEALTH_CHECK.to_owned() };
+        let name = port.name.clone().filter(|name| matches!(Self::parse(name), Some(Self::Name(_))));
+        name.unwrap_or_else(|| port.port.to_string())
     }
 
     /// Whether this identifies `port`. `None` stands for the health check.
@@ -127,7 +135,7 @@ pub struct ReservedPort {
     /// The node port.
     pub node_port: u16,
     /// The namespace and name of the Service.
-    pub service: String,
+    pub service: ServiceKey,
     /// The port, such as `port https`, `port 80` or `healthCheckNodePort`.
     pub port: String,
 }
@@ -141,9 +149,9 @@ pub(super) fn node_ports_of(service: &Service) -> impl Iterator<Item = (Option<&
         .filter_map(|(port, field)| Some((port, Value::Port(assigned_node_port(field)?))))
 }
 
-/// Whether two versions of a pool have the same rules. An annotation can be a rule too, so the spec alone does not show that.
+/// Whether two versions of a pool have the same rules. A label or an annotation can be a rule too, so the spec alone does not show that.
 pub fn have_same_rules(a: &ServicePool, b: &ServicePool) -> bool {
-    a.spec == b.spec && annotation(a) == annotation(b)
+    a.spec == b.spec && is_exported(&a.metadata) == is_exported(&b.metadata) && annotation(a) == annotation(b)
 }
 
 fn annotation(pool: &ServicePool) -> &str {
@@ -218,15 +226,17 @@ impl Pools {
         own.min_by_key(|tie| tie.port.rank_for(port)).map(|tie| tie.node_port)
     }
 
-    /// All node ports that are tied to a port at `now`, in ascending order.
+    /// All node ports that are tied to a port at `now`, in ascending order, apart from the exported ones.
     pub(crate) fn reserved_ports(&self, now: Seconds) -> impl Iterator<Item = ReservedPort> {
         keys_of_kind(&self.reserved, Kind::Port).filter_map(move |key| {
             let node_port = u16::try_from(key).ok()?;
-            let reserved = self.active_reservation(Value::Port(node_port), now)?;
+            let reserved = self
+                .active_reservation(Value::Port(node_port), now)
+                .filter(|reserved| !self.definition(reserved.pool).is_exported)?;
             Some(ReservedPort {
                 port: self.tied_port(Value::Port(node_port), now)?.to_string(),
                 pool: self.name(reserved.pool).to_owned(),
-                service: reserved.owner.to_string(),
+                service: reserved.owner.clone(),
                 node_port,
             })
         })

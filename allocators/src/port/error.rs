@@ -1,6 +1,7 @@
 //! Why a node port is rejected. The messages match kube-apiserver's messages.
 
-use super::{PortRanges, Protocols, ServiceKey};
+use super::{PortRanges, Protocols};
+use crate::OtherService;
 use crate::refusal::PoolRefusal;
 
 /// Why a node port cannot be allocated.
@@ -13,10 +14,10 @@ pub enum PortError {
     #[error("provided port is already allocated")]
     Allocated,
     /// The port is already allocated, but its protocols differ from the requested protocols. The message names the port's holder.
-    #[error("provided port is already allocated: Service {owner} holds it for {protocols}")]
+    #[error("provided port is already allocated: {owner} holds it for {protocols}")]
     Held {
         /// The Service that holds it.
-        owner: ServiceKey,
+        owner: OtherService,
         /// The protocols it is held for.
         protocols: Protocols,
     },

@@ -15,6 +15,7 @@ use rand::Rng;
 use service_api::crds::{self, Role};
 use smallvec::SmallVec;
 
+use crate::bands::Bands;
 use crate::bands::{Band, port_band};
 use crate::segments::{Mode, Segments};
 use crate::service_key::ServiceKey;
@@ -33,6 +34,8 @@ pub struct Protocols(u8);
 impl Protocols {
     /// TCP alone, which health checks use.
     pub const TCP: Self = Self(1);
+    /// Every protocol.
+    pub(crate) const ALL: Self = Self(u8::MAX);
 
     const NAMES: [(&'static str, u8); 3] = [("TCP", 1), ("UDP", 2), ("SCTP", 4)];
     /// The bit that stands for every protocol name that is not in `NAMES`.
@@ -151,16 +154,6 @@ impl PortLedger {
             .any(|(_, range, _)| is_half_full || u64::from(range.last()) >= upper_band_start)
     }
 
-    /// Whether kube-apiserver, whose range is `server`, might choose a port of `range`.
-    ///
-    /// The server uses its small lower band only when its upper band is full. So while its range is less than half full, it stays clear of
-    /// a NodePortRange that ends below the upper band.
-    pub fn server_might_choose_from(&self, server: NodePortRange, range: &crds::NodePortRange) -> bool {
-        let upper_band_start = u64::from(server.first()) + port_band(server.size());
-        self.allocated() >= u64::from(server.size() / 2)
-            || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band_start)
-    }
-
     /// Like [`Self::set_range`], for several NodePortRange objects. An object whose ports are invalid is skipped. No port is
     /// allocated from one that is being deleted.
     pub(crate) fn set_range_objects<'a>(
@@ -230,9 +223,9 @@ impl PortLedger {
         self.space.ranges(true)
     }
 
-    /// How full the range `name` is: the `(allocated, free)` ports of its lower band, and then of its upper band.
-    pub fn fill(&self, name: &str) -> Option<[(u64, u64); 2]> {
-        self.space.count_by_band(name)
+    /// The bands of the range `name`.
+    pub(crate) fn bands(&self, name: &str) -> Option<Bands> {
+        self.space.bands(name)
     }
 
     /// Whether Services may share a port number.
@@ -287,14 +280,16 @@ impl PortLedger {
         }
     }
 
-    /// Checks that no holder of `port` conflicts with `protocols`. `owner` is the requesting Service. If Services may share a port
-    /// number, the protocols that `owner` already holds are not a conflict.
+    /// Checks that no holder of `port` conflicts with `protocols`. If Services may share a port number, the protocols that `service`
+    /// already holds are not a conflict for an update.
     pub fn check_holders(
         &self,
         port: u16,
         protocols: Protocols,
-        owner: Option<&ServiceKey>,
+        service: &ServiceKey,
+        is_update: bool,
     ) -> Result<(), PortError> {
+        let owner = is_update.then_some(service);
         let conflicting = self.holders(port).iter().find(|holder| match self.sharing {
             PortSharing::WithinService => true,
             PortSharing::PerProtocol => Some(&holder.owner) != owner && holder.protocols.overlap(protocols),
@@ -302,9 +297,10 @@ impl PortLedger {
         match conflicting {
             None => Ok(()),
             Some(holder) if holder.protocols == protocols => Err(PortError::Allocated),
-            Some(Holder { owner, protocols }) => {
-                Err(PortError::Held { owner: owner.clone(), protocols: *protocols })
-            }
+            Some(holder) => Err(PortError::Held {
+                owner: holder.owner.seen_from(service.namespace()),
+                protocols: holder.protocols,
+            }),
         }
     }
 

@@ -43,7 +43,8 @@ impl NodePortRange {
         Self::new(first.try_into().ok()?, last.try_into().ok()?)
     }
 
-    pub(crate) fn of_object(object: &crds::NodePortRange) -> Option<Self> {
+    /// The ports of a NodePortRange object, unless they are invalid.
+    pub fn of_object(object: &crds::NodePortRange) -> Option<Self> {
         Self::from_fields(object.spec.first_port, object.spec.last_port)
     }
 

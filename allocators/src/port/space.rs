@@ -159,10 +159,8 @@ impl PortSpace {
         usable.fold((0, 0), |(taken, free), (_, (.., set))| (taken + set.taken(), free + set.free()))
     }
 
-    /// The `(allocated, free)` port counts of the range `name`: first for its lower band, and then for its upper band.
-    pub(super) fn count_by_band(&self, name: &str) -> Option<[(u64, u64); 2]> {
-        let range = self.ranges.iter().find(|range| range.name == name)?;
-        Some(self.segments.count_by_band(range.bands))
+    pub(super) fn bands(&self, name: &str) -> Option<Bands> {
+        self.ranges.iter().find(|range| range.name == name).map(|range| range.bands)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {

@@ -100,7 +100,10 @@ fn check_holders_names_the_holder_if_the_protocols_differ(
 ) {
     let mut ledger = ledger("30000-32767");
     ledger.hold(30053, &owner("dns"), held);
-    assert_eq!(ledger.check_holders(30053, requested, None).unwrap_err().to_string(), message);
+    assert_eq!(
+        ledger.check_holders(30053, requested, &owner("web"), false).unwrap_err().to_string(),
+        message
+    );
 }
 
 #[test]
@@ -108,15 +111,15 @@ fn per_protocol_sharing_lets_services_share_a_number() {
     let mut ledger = PortLedger::new(NodePortRange::default(), PortSharing::PerProtocol);
     let (a, b) = (owner("a"), owner("b"));
     ledger.hold(30053, &a, Protocols::TCP);
-    assert!(ledger.check_holders(30053, Protocols::TCP, Some(&b)).is_err());
-    assert!(ledger.check_holders(30053, Protocols::TCP.and(UDP), Some(&b)).is_err());
-    assert_eq!(ledger.check_holders(30053, Protocols::TCP, Some(&a)), Ok(()));
-    assert_eq!(ledger.check_holders(30053, UDP, Some(&b)), Ok(()));
+    assert!(ledger.check_holders(30053, Protocols::TCP, &b, true).is_err());
+    assert!(ledger.check_holders(30053, Protocols::TCP.and(UDP), &b, true).is_err());
+    assert_eq!(ledger.check_holders(30053, Protocols::TCP, &a, true), Ok(()));
+    assert_eq!(ledger.check_holders(30053, UDP, &b, true), Ok(()));
     ledger.hold(30053, &b, UDP);
     assert_eq!(ledger.allocated(), 1, "a shared number counts once");
     ledger.release(30053, &a);
     assert!(ledger.contains(30053), "the other Service still holds it");
-    assert_eq!(ledger.check_holders(30053, Protocols::TCP, Some(&a)), Ok(()));
+    assert_eq!(ledger.check_holders(30053, Protocols::TCP, &a, true), Ok(()));
     ledger.release(30053, &b);
     assert_eq!((ledger.contains(30053), ledger.allocated()), (false, 0));
 }
@@ -142,7 +145,8 @@ fn set_range_and_remove_range_keep_allocated_ports() {
     ledger.set_range("more", range("30100-30109"), Role::Dynamic, Some(4));
     assert_eq!((ledger.allocated(), ledger.available()), (1, 19));
     assert_eq!(ledger.ranges().to_string(), "30000-30009, 30100-30109");
-    assert_eq!(ledger.fill("more"), Some([(0, 4), (1, 5)]));
+    let bands = ledger.bands("more").unwrap();
+    assert_eq!([bands.lower(), bands.upper()].map(|band| ledger.segments().count(band)), [(0, 4), (1, 5)]);
     let mut rng = StdRng::seed_from_u64(3);
     for step in 0..19 {
         let port = ledger.choose(&[], &mut rng).unwrap();

@@ -12,13 +12,13 @@ use service_api::service::spec_of;
 
 use super::output::Namespaced;
 use super::{
-    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
-    Report, ReportOptions, TruncatedList, overlap,
+    BandUsage, CidrReport, Holder, ObjectName, Objects, OutOfRangeValue, PoolReport, PortRangeReport,
+    RangePreview, Report, ReportOptions, TruncatedList, overlap,
 };
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
 use crate::plan::Allocations;
-use crate::pools::{Availability, Kind, Policy, Pools, ReservedPort, Seconds, Violation};
+use crate::pools::{Kind, Policy, Pools, ReservedPort, UnusedCause, Value, Violation, values_of};
 use crate::port::{NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
 use crate::service_key::ServiceKey;
@@ -30,6 +30,7 @@ pub struct Inventory<'a> {
     pub(super) objects: &'a Objects,
     pub(super) options: &'a ReportOptions,
     pub(super) allocations: Allocations,
+    pub(super) pools: Pools,
     /// The holder of each allocated address.
     pub(super) address_holders: BTreeMap<IpAddr, Holder>,
     cidrs: Vec<Cidr<'a>>,
@@ -37,12 +38,12 @@ pub struct Inventory<'a> {
     staying: BTreeMap<ServicePrefix, Vec<&'a str>>,
 }
 
-/// One valid CIDR of a ServiceCIDR.
+/// One CIDR of a ServiceCIDR.
 #[derive(Debug)]
 struct Cidr<'a> {
     /// The name of the ServiceCIDR.
     name: &'a str,
-    prefix: ServicePrefix,
+    text: &'a str,
     state: RangeState,
 }
 
@@ -52,13 +53,13 @@ impl<'a> Inventory<'a> {
         let ports =
             PortLedger::effective(options.node_ports, &objects.port_ranges, PortSharing::WithinService);
         let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
-        // An invalid CIDR is skipped here, and reported in the notes.
+
         allocations.addresses.set_service_cidrs(&objects.cidrs);
         let (mut cidrs, mut staying) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for object in &objects.cidrs {
             let ((name, texts), state) = (name_and_cidrs(object), RangeState::of(object));
+            cidrs.extend(texts.iter().map(|text| Cidr { name, text, state }));
             for prefix in texts.iter().filter_map(|text| text.parse().ok()) {
-                cidrs.push(Cidr { name, prefix, state });
                 staying.entry(prefix).or_default().extend((state != RangeState::Deleting).then_some(name));
             }
         }
@@ -70,19 +71,19 @@ impl<'a> Inventory<'a> {
         for service in &objects.services {
             allocations.follow_ports(None, Some(service));
         }
-        Self { objects, options, allocations, address_holders, cidrs, staying }
+        let pools = Pools::restored(&objects.pools, &allocations, options.now);
+        Self { objects, options, allocations, pools, address_holders, cidrs, staying }
     }
 
-    /// The ranges and their allocated values.
-    pub fn allocations(&self) -> &Allocations {
-        &self.allocations
+    /// The ranges and pools, with their allocated values.
+    pub fn policy(&self) -> Policy<'_> {
+        Policy { pools: &self.pools, ledger: &self.allocations, now: self.options.now }
     }
 
-    /// Lists each value that breaks the rules of a pool, a reservation or an excluded range at `now`, together with its Service. A value
+    /// Lists each value that breaks the rules of a pool, a reservation or an excluded range, together with its Service. A value
     /// outside the Service's pool is listed even if the pool allows that fallback.
-    pub fn violations(&self, namespaces: &[Namespace], now: Seconds) -> Vec<(ServiceKey, Violation)> {
-        let Self { objects, options, allocations, .. } = self;
-        let policy = Policy { pools: &Pools::new(&objects.pools), ledger: allocations, now };
+    pub fn violations(&self, namespaces: &[Namespace]) -> Vec<(ServiceKey, Violation)> {
+        let policy = self.policy();
         let no_labels = BTreeMap::new();
         let labels: BTreeMap<_, _> = namespaces
             .iter()
@@ -90,30 +91,26 @@ impl<'a> Inventory<'a> {
                 (&namespace.metadata.name, namespace.metadata.labels.as_ref().unwrap_or(&no_labels))
             })
             .collect();
-        objects
-            .services
-            .iter()
-            .filter(|service| options.namespace.is_none() || options.namespace == service.metadata.namespace)
+        self.listed_services()
             .flat_map(|service| {
                 let violations = policy.violations(service, labels.get(&service.metadata.namespace).copied());
-                violations.into_iter().map(|violation| (spec::key(service), violation))
+                violations.into_iter().map(|violation| (ServiceKey::of(service), violation))
             })
             .collect()
     }
 
-    /// The availability of the values of each ServicePool at `now`, keyed by the pool's name. A recently released value may still be kept
-    /// for its last Service. Such values are read from the pool's status.
-    pub fn availability(&self, now: Seconds) -> BTreeMap<String, BTreeMap<Kind, Availability>> {
-        let pools = Pools::restored(&self.objects.pools, &self.allocations);
-        pools
-            .names()
-            .map(|(_, name)| (name.to_owned(), pools.availability(name, &self.allocations, now)))
-            .collect()
+    /// The Services in the requested namespace.
+    fn listed_services(&self) -> impl Iterator<Item = &Service> {
+        let namespace = &self.options.namespace;
+        self.objects
+            .services
+            .iter()
+            .filter(move |service| namespace.is_none() || *namespace == service.metadata.namespace)
     }
 
-    /// The reserved node ports that are tied to a port at `now`.
-    pub fn reserved_ports(&self, now: Seconds) -> TruncatedList<ReservedPort> {
-        self.truncated_list(Pools::new(&self.objects.pools).reserved_ports(now))
+    /// The reserved node ports that are tied to a port.
+    pub fn reserved_ports(&self) -> TruncatedList<ReservedPort> {
+        self.truncated_list(self.pools.reserved_ports(self.options.now))
     }
 
     /// Builds the report around these previews.
@@ -145,45 +142,50 @@ impl<'a> Inventory<'a> {
     }
 
     fn cidr_report(&self, cidr: &Cidr<'_>) -> CidrReport {
+        let parsed = cidr.text.parse::<ServicePrefix>();
+        let prefix = parsed.as_ref().ok().copied();
         let [lower, upper] =
-            self.allocations.addresses.fill(cidr.prefix).unwrap_or_default().map(BandUsage::of);
-        let state = match cidr.state {
-            RangeState::Ready => "Ready",
-            RangeState::NotReady => "NotReady",
-            RangeState::Deleting => "Deleting",
-        };
+            BandUsage::of(&prefix.map_or_default(|prefix| self.policy().availability_in_cidr(prefix)));
         CidrReport {
             name: cidr.name.to_owned(),
-            cidr: cidr.prefix.to_string(),
-            state: state.to_owned(),
+            cidr: prefix.map_or_else(|| cidr.text.to_owned(), |prefix| prefix.to_string()),
+            state: if prefix.is_none() && cidr.state == RangeState::Ready {
+                RangeState::NotReady
+            } else {
+                cidr.state
+            },
+            fault: parsed.err().map(|error| error.to_string()),
             lower,
             upper,
-            blockers: self.cidr_blockers(cidr),
-            clashes: overlap::of_cidr(cidr.prefix.net(), self.objects),
+            blockers: prefix
+                .map_or_else(|| self.truncated_list([]), |prefix| self.cidr_blockers(cidr.name, prefix)),
+            clashes: prefix.map_or_default(|prefix| overlap::of_cidr(prefix.net(), self.objects)),
         }
     }
 
     /// The objects that block the removal of this ServiceCIDR, because no other ServiceCIDR covers their address. Other ServiceCIDRs are
     /// ignored if they are being deleted.
-    fn cidr_blockers(&self, cidr: &Cidr<'_>) -> TruncatedList<Holder> {
+    fn cidr_blockers(&self, name: &str, cidr: ServicePrefix) -> TruncatedList<Holder> {
         let in_another_range = |address: IpAddr| {
             self.allocations.addresses.covering(address).any(|(prefix, _)| {
                 let mut names = self.staying.get(&prefix).into_iter().flatten();
-                prefix.offset(address).is_some() && names.any(|name| *name != cidr.name)
+                prefix.offset(address).is_some() && names.any(|other| *other != name)
             })
         };
-        let usable = cidr.prefix.first().zip(cidr.prefix.last());
+        let usable = cidr.first().zip(cidr.last());
         let held = usable.into_iter().flat_map(|(first, last)| self.address_holders.range(first..=last));
         let blockers = held.filter(|(address, _)| !in_another_range(**address));
         self.truncated_list(blockers.map(|(_, holder)| holder.clone()))
     }
 
     fn port_range_report(&self, name: &str, ports: NodePortRange, role: Role) -> PortRangeReport {
-        let [lower, upper] = self.allocations.ports.fill(name).unwrap_or_default().map(BandUsage::of);
+        let [lower, upper] =
+            BandUsage::of(&self.policy().availability_in_port_range(name).unwrap_or_default());
         PortRangeReport {
             name: name.to_owned(),
             ports: ports.to_string(),
             role,
+            is_deleting: self.allocations.ports.deleting_ranges().any(|(other, ..)| other == name),
             lower,
             upper,
             // No Service depends on an excluded range.
@@ -201,11 +203,6 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// The names of the NodePortRanges that are being deleted.
-    pub fn deleting_port_ranges(&self) -> impl Iterator<Item = &str> {
-        self.allocations.ports.deleting_ranges().map(|(name, ..)| name)
-    }
-
     /// The objects that block the removal of the range `name`, because no other range covers their node port. Other ranges are ignored if
     /// they are being deleted.
     fn port_range_blockers(&self, name: &str, ports: NodePortRange) -> TruncatedList<Holder> {
@@ -217,46 +214,78 @@ impl<'a> Inventory<'a> {
         };
         let blocking = ledger.held().filter(|(port, _)| ports.contains(*port) && !in_another_range(*port));
         self.truncated_list(blocking.flat_map(|(port, holders)| {
-            holders.iter().map(move |holder| Holder::of_port(&holder.owner, port))
+            holders.iter().map(move |holder| Holder::of(&holder.owner, Value::Port(port)))
         }))
     }
 
     fn pool_reports(&self) -> Vec<PoolReport> {
-        let pools = Pools::new(&self.objects.pools);
-        let mut reports = Vec::new();
-        for usage in pools.usage(&self.allocations) {
-            let kinds =
-                usage.kinds.iter().map(|(kind, bands)| (kind.name().to_owned(), bands.map(BandUsage::of)));
-            let out_of_range = pools.outside_of(&usage.pool, &self.allocations);
-            let faults = pools.faults().iter().filter(|fault| fault.pool == usage.pool).chain(&out_of_range);
-            reports.push(PoolReport {
-                kinds: kinds.collect(),
-                faults: faults.map(|fault| fault.text.clone()).chain(pools.ties(&usage.pool)).collect(),
-                name: usage.pool,
-            });
+        let (pools, policy) = (&self.pools, self.policy());
+        let mut missed = BTreeMap::<_, Vec<_>>::new();
+        for unused in self
+            .listed_services()
+            .filter(|_| !pools.is_empty())
+            .flat_map(|service| policy.unused_reservations(service, None))
+        {
+            if matches!(unused.cause, UnusedCause::OtherValue | UnusedCause::UnmatchedTies) {
+                missed.entry(unused.pool).or_default().push(unused.message);
+            }
         }
-        reports
+        for pool in &self.objects.pools {
+            let blocked = policy.blocked_reservations(pool, |value| self.service_with(value)).into_iter();
+            let known = blocked
+                .filter(|blocked| blocked.value.kind() == Kind::Port || !self.objects.cidrs.is_empty());
+            let listed = known.filter(|blocked| {
+                self.options.namespace.as_ref().is_none_or(|own| own == blocked.service.namespace())
+            });
+            missed
+                .entry(pool.metadata.name.clone().unwrap_or_default())
+                .or_default()
+                .extend(listed.map(|blocked| blocked.to_string()));
+        }
+        let report = |(_, name): (_, &str)| {
+            let kinds = pools.availability(name, &self.allocations, policy.now);
+            let out_of_range = pools.outside_of(name, &self.allocations);
+            let faults = pools.faults().iter().filter(|fault| fault.pool == name).chain(&out_of_range);
+            PoolReport {
+                name: name.to_owned(),
+                kinds: kinds
+                    .iter()
+                    .map(|(kind, values)| (kind.name().to_owned(), BandUsage::of(values)))
+                    .collect(),
+                faults: faults.map(|fault| fault.text.clone()).chain(pools.ties(name)).collect(),
+                missed_reservations: missed.remove(name).unwrap_or_default(),
+            }
+        };
+        pools.names().map(report).collect()
+    }
+
+    fn service_with(&self, value: Value) -> Option<ServiceKey> {
+        match value {
+            Value::Address(address) => self
+                .address_holders
+                .get(&address)
+                .map(|holder| ServiceKey::new(&holder.object.0, &holder.object.1)),
+            Value::Port(port) => {
+                self.allocations.ports.holders(port).first().map(|holder| holder.owner.clone())
+            }
+        }
     }
 
     /// Lists each cluster IP and node port of `service` that lies outside all ranges.
-    fn out_of_range(&self, service: &Service) -> Vec<OutOfRangeValue> {
+    fn out_of_range(&self, service: &Service) -> impl Iterator<Item = OutOfRangeValue> {
         let Allocations { addresses, ports, .. } = &self.allocations;
-        let mut values = Vec::new();
-        // Without any ServiceCIDR, the address ranges are unknown.
-        if !self.objects.cidrs.is_empty() {
-            for address in spec::held_addresses(spec_of(service)) {
-                if !addresses.is_in_range(address) {
-                    values.push(OutOfRangeValue::address(&spec::key(service), address));
-                }
-            }
-        }
-        for port in spec::held_ports(spec_of(service)).into_keys() {
+        let is_outside = |value: &Value| match *value {
+            // Without any ServiceCIDR, the address ranges are unknown.
+            Value::Address(address) => !self.objects.cidrs.is_empty() && !addresses.is_in_range(address),
             // A port in an `Excluded` range is left out here, because `Self::violations` reports it.
-            if ports.segments().mode(port.into()).is_none() && ports.excluded_by(port).is_none() {
-                values.push(OutOfRangeValue::port(&spec::key(service), port));
+            Value::Port(port) => {
+                ports.segments().mode(port.into()).is_none() && ports.excluded_by(port).is_none()
             }
-        }
-        values
+        };
+        values_of(service)
+            .into_iter()
+            .filter(is_outside)
+            .map(|value| OutOfRangeValue { service: ServiceKey::of(service), value })
     }
 
     /// The assumptions of the report, and what it could not check.
@@ -265,11 +294,6 @@ impl<'a> Inventory<'a> {
         if let Some(namespace) = &self.options.namespace {
             notes.push(format!("only namespace {namespace} is listed; usage counts all namespaces"));
         }
-        for (name, texts) in self.objects.cidrs.iter().map(name_and_cidrs) {
-            if texts.iter().any(|text| text.parse::<ServicePrefix>().is_err()) {
-                notes.push(format!("ServiceCIDR {name}: invalid CIDR in {}", texts.join(", ")));
-            }
-        }
         if self.objects.cidrs.is_empty() {
             notes.push(
                 "no ServiceCIDRs found (they need Kubernetes 1.33): cluster IPs are not checked".to_owned(),
@@ -277,9 +301,6 @@ impl<'a> Inventory<'a> {
         }
         if self.objects.addresses.is_none() {
             notes.push("no IPAddresses found: usage is counted from Services".to_owned());
-        }
-        if let Some(range) = self.allocations.ports.limit() {
-            notes.push(format!("assuming that the API server's node port range is {range}"));
         }
         if self.objects.nodes.is_empty() {
             notes.push("no Nodes found: overlaps with node and pod networks are not checked".to_owned());
@@ -308,20 +329,17 @@ fn address_holders(objects: &Objects) -> BTreeMap<IpAddr, Holder> {
         for address in spec::held_addresses(spec_of(service)) {
             holders
                 .entry(address)
-                .or_insert_with(|| Holder::service(&spec::key(service), address.to_string()));
+                .or_insert_with(|| Holder::of(&ServiceKey::of(service), Value::Address(address)));
         }
     }
     holders
 }
 
 fn parent_holder(parent: &ParentReference, address: IpAddr) -> Holder {
-    let join = |prefix: Option<&str>, name: &str| {
-        let parts: Vec<&str> = prefix.into_iter().chain([name]).filter(|part| !part.is_empty()).collect();
-        parts.join("/")
-    };
+    let group = parent.group.as_deref().filter(|group| !group.is_empty());
     Holder {
-        kind: join(parent.group.as_deref(), &parent.resource),
-        name: join(parent.namespace.as_deref(), &parent.name),
-        value: address.to_string(),
+        kind: group.map_or_default(|group| format!("{group}/")) + &parent.resource,
+        object: ObjectName(parent.namespace.clone().unwrap_or_default(), parent.name.clone()),
+        value: Value::Address(address),
     }
 }

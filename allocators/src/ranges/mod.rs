@@ -18,8 +18,8 @@ use crate::port::NodePortRange;
 
 pub use inventory::Inventory;
 pub use output::{
-    BandUsage, CidrReport, Holder, ListDisplay, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
-    Report, TruncatedList,
+    BandUsage, CidrReport, Holder, ListDisplay, ObjectName, OutOfRangeValue, PoolReport, PortRangeReport,
+    RangePreview, Report, TruncatedList, as_text,
 };
 
 /// How many items of a long list are shown by default.
@@ -58,6 +58,8 @@ pub struct ReportOptions {
     pub shown: usize,
     /// Restricts the lists to this namespace. The usage of ranges still counts all namespaces.
     pub namespace: Option<String>,
+    /// The time at which reservations and cool-downs are evaluated.
+    pub now: crate::pools::Seconds,
 }
 
 impl Default for ReportOptions {
@@ -69,6 +71,7 @@ impl Default for ReportOptions {
             if_node_ports: None,
             shown: DEFAULT_LIST_LIMIT,
             namespace: None,
+            now: 0,
         }
     }
 }

@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use service_api::crds::Role;
 
+use crate::RangeState;
 use crate::pools::ReservedPort;
+use crate::pools::{Availability, Kind, Value};
 use crate::port::references::other_parent;
 use crate::service_key::ServiceKey;
 
@@ -18,13 +19,30 @@ use crate::service_key::ServiceKey;
 pub struct BandUsage {
     /// The number of allocated values.
     pub used: u64,
-    /// The number of free values.
+    /// The number of values that a request would get.
     pub free: u64,
+    /// The number of other values, such as those that are reserved or cooling down.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub withheld: u64,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl BandUsage {
-    pub(super) fn of((used, free): (u64, u64)) -> Self {
-        Self { used, free }
+    /// The lower and the upper band.
+    pub fn of(values: &Availability) -> [Self; 2] {
+        [0, 1].map(|band| {
+            let (used, free) = (values.used[band], values.free[band]);
+            Self { used, free, withheld: values.size[band].saturating_sub(used).saturating_sub(free) }
+        })
+    }
+
+    /// The number of all values.
+    pub fn size(self) -> u64 {
+        self.used + self.free + self.withheld
     }
 }
 
@@ -42,24 +60,39 @@ pub struct TruncatedList<T> {
 pub struct Holder {
     /// The group and resource, such as `services`.
     pub kind: String,
-    /// The namespace and name.
-    pub name: String,
+    /// The object.
+    #[serde(rename = "name", serialize_with = "as_text")]
+    pub object: ObjectName,
     /// The address or port.
-    pub value: String,
+    #[serde(serialize_with = "as_text")]
+    pub value: Value,
+}
+
+/// The namespace and name of an object. The namespace is empty if the object is cluster-scoped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObjectName(pub String, pub String);
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(namespace, name) = self;
+        if namespace.is_empty() { f.write_str(name) } else { write!(f, "{namespace}/{name}") }
+    }
+}
+
+/// Serializes a field as the text that it displays.
+pub fn as_text<S: Serializer>(field: &impl fmt::Display, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(field)
 }
 
 impl Holder {
-    pub(super) fn service(key: &ServiceKey, value: String) -> Self {
-        Self { kind: "services".to_owned(), name: key.to_string(), value }
-    }
-
-    pub(super) fn of_port(owner: &ServiceKey, port: u16) -> Self {
-        match other_parent(owner) {
+    pub(super) fn of(owner: &ServiceKey, value: Value) -> Self {
+        let (kind, namespace, name) = match other_parent(owner) {
             Some((kind, name)) => {
-                Self { kind: kind.to_owned(), name: name.to_owned(), value: port.to_string() }
+                name.split_once('/').map_or((kind, "", name), |(namespace, name)| (kind, namespace, name))
             }
-            None => Self::service(owner, port.to_string()),
-        }
+            None => ("services", owner.namespace(), owner.name()),
+        };
+        Self { kind: kind.to_owned(), object: ObjectName(namespace.to_owned(), name.to_owned()), value }
     }
 }
 
@@ -71,19 +104,19 @@ pub(super) trait Namespaced {
 
 impl Namespaced for Holder {
     fn namespace(&self) -> Option<&str> {
-        self.name.split_once('/').map(|(namespace, _)| namespace)
+        Some(&*self.object.0).filter(|namespace| !namespace.is_empty())
     }
 }
 
 impl Namespaced for ReservedPort {
     fn namespace(&self) -> Option<&str> {
-        self.service.split_once('/').map(|(namespace, _)| namespace)
+        Some(self.service.namespace())
     }
 }
 
 impl Namespaced for OutOfRangeValue {
     fn namespace(&self) -> Option<&str> {
-        self.service.split_once('/').map(|(namespace, _)| namespace)
+        Some(self.service.namespace())
     }
 }
 
@@ -95,8 +128,11 @@ pub struct CidrReport {
     pub name: String,
     /// The CIDR.
     pub cidr: String,
-    /// `Ready`, `NotReady` or `Deleting`.
-    pub state: String,
+    /// Whether addresses are allocated from it.
+    pub state: RangeState,
+    /// Why the CIDR is invalid, or `None` if it is valid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
     /// The band that automatic allocation uses last.
     pub lower: BandUsage,
     /// The band that automatic allocation uses first.
@@ -117,6 +153,9 @@ pub struct PortRangeReport {
     pub ports: String,
     /// Whether the ports are allocated automatically, only on request, or never.
     pub role: Role,
+    /// Whether the NodePortRange is being deleted.
+    #[serde(skip)]
+    pub is_deleting: bool,
     /// The band that automatic allocation uses last.
     pub lower: BandUsage,
     /// The band that automatic allocation uses first.
@@ -137,25 +176,27 @@ pub struct PoolReport {
     pub kinds: BTreeMap<String, [BandUsage; 2]>,
     /// A message for each problem of its configuration.
     pub faults: Vec<String>,
+    /// A message for each reservation whose Service has another value.
+    pub missed_reservations: Vec<String>,
 }
 
 /// A cluster IP or node port that lies outside all ranges, and the Service that has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct OutOfRangeValue {
-    /// The namespace and name of the Service.
-    pub service: String,
-    /// The value, such as `10.96.0.5` or `node port 30005`.
-    pub value: String,
+    /// The Service.
+    pub service: ServiceKey,
+    /// The value.
+    #[serde(serialize_with = "as_label")]
+    pub value: Value,
 }
 
-impl OutOfRangeValue {
-    pub(super) fn address(service: &ServiceKey, address: IpAddr) -> Self {
-        Self { service: service.to_string(), value: address.to_string() }
-    }
+/// A value as `10.96.0.5` or `node port 30005`.
+fn label(value: Value) -> String {
+    if value.kind() == Kind::Port { format!("node port {value}") } else { value.to_string() }
+}
 
-    pub(super) fn port(service: &ServiceKey, port: u16) -> Self {
-        Self { service: service.to_string(), value: format!("node port {port}") }
-    }
+fn as_label<S: Serializer>(value: &Value, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&label(*value))
 }
 
 /// The effect of replacing the current ranges with a proposed range.
@@ -218,12 +259,12 @@ impl fmt::Display for Holder {
         if self.kind != "services" {
             write!(f, "{} ", self.kind)?;
         }
-        write!(f, "{} ({})", self.name, self.value)
+        write!(f, "{} ({})", self.object, self.value)
     }
 }
 
 impl fmt::Display for OutOfRangeValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.service, self.value)
+        write!(f, "{} ({})", self.service, label(self.value))
     }
 }

@@ -10,10 +10,11 @@ use super::{BandUsage, OutOfRangeValue, RangePreview, overlap};
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
 use crate::plan::Allocations;
-use crate::pools::{Kind, Pools};
+use crate::pools::{Kind, Policy, Value};
 use crate::port::references::other_parent;
 use crate::port::{DEFAULT_RANGE, NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
+use crate::service_key::ServiceKey;
 use crate::spec;
 
 /// A preview of each proposed CIDR, and then of the proposed node port range.
@@ -46,13 +47,17 @@ fn preview_cidr(inventory: &Inventory<'_>, prefix: ServicePrefix) -> RangePrevie
     for address in inventory.address_holders.keys() {
         proposed.addresses.insert(*address);
     }
-    let [lower, upper] = proposed.addresses.fill(prefix).unwrap_or_default().map(BandUsage::of);
+    let [lower, upper] =
+        BandUsage::of(&Policy { ledger: &proposed, ..inventory.policy() }.availability_in_cidr(prefix));
 
     let out_of_range = inventory.objects.services.iter().flat_map(|service| {
         spec::held_addresses(spec_of(service))
             .into_iter()
             .filter(move |address| Family::of(*address) == family && prefix.offset(*address).is_none())
-            .map(move |address| OutOfRangeValue::address(&spec::key(service), address))
+            .map(move |address| OutOfRangeValue {
+                service: ServiceKey::of(service),
+                value: Value::Address(address),
+            })
     });
     let mut clashes = overlap::of_cidr(prefix.net(), inventory.objects);
     clashes.extend(pool_conflicts(inventory, Kind::of(family), &proposed));
@@ -68,11 +73,16 @@ fn preview_ports(inventory: &Inventory<'_>, range: NodePortRange) -> RangePrevie
         for holder in holders {
             proposed.ports.hold(port, &holder.owner, holder.protocols);
             if !range.contains(port) && other_parent(&holder.owner).is_none() {
-                out_of_range.push(OutOfRangeValue::port(&holder.owner, port));
+                out_of_range
+                    .push(OutOfRangeValue { service: holder.owner.clone(), value: Value::Port(port) });
             }
         }
     }
-    let [lower, upper] = proposed.ports.fill(DEFAULT_RANGE).unwrap_or_default().map(BandUsage::of);
+    let [lower, upper] = BandUsage::of(
+        &Policy { ledger: &proposed, ..inventory.policy() }
+            .availability_in_port_range(DEFAULT_RANGE)
+            .unwrap_or_default(),
+    );
 
     let mut clashes = overlap::of_ports(range, inventory.options.ephemeral);
     clashes.extend(pool_conflicts(inventory, Kind::Port, &proposed));
@@ -82,7 +92,7 @@ fn preview_ports(inventory: &Inventory<'_>, range: NodePortRange) -> RangePrevie
 
 /// Finds the pool ranges and reservations that would lie outside the proposed range, and returns a message for each.
 fn pool_conflicts(inventory: &Inventory<'_>, kind: Kind, proposed: &Allocations) -> Vec<String> {
-    let outside = Pools::new(&inventory.objects.pools).describe_uncovered(kind, proposed);
+    let outside = inventory.pools.describe_uncovered(kind, proposed);
     outside
         .iter()
         .map(|part| format!("does not contain {part}; change the pool before you recreate Services"))

@@ -65,16 +65,19 @@ fn report_counts_each_range_by_band() {
     let cidr_named = |name: &str| report.service_cidrs.iter().find(|r| r.name == name).unwrap();
     assert_eq!(
         (cidr_named("kubernetes").lower, cidr_named("kubernetes").upper),
-        (BandUsage { used: 1, free: 15 }, BandUsage { used: 1, free: 237 })
+        (BandUsage { used: 1, free: 15, withheld: 0 }, BandUsage { used: 1, free: 237, withheld: 0 })
     );
     // The /23 has its own lower band of 32 addresses, and also counts the addresses of the /24 that it contains.
     assert_eq!((cidr_named("wide").lower.used, cidr_named("wide").upper.used), (1, 1));
-    assert_eq!(cidr_named("wide").lower.free + cidr_named("wide").upper.free, 510 - 2);
-    assert_eq!(cidr_named("old").state, "Deleting");
+    // It is being deleted, so only those addresses are free.
+    let wide = [cidr_named("wide").lower, cidr_named("wide").upper];
+    assert_eq!((wide[0].size() + wide[1].size(), wide[0].free + wide[1].free), (510, 254 - 2));
+    assert_eq!(cidr_named("old").state, crate::RangeState::Deleting);
+    assert_eq!(cidr_named("old").upper.free, 0);
     let ports = &report.node_port_ranges[0];
     assert_eq!(
         (ports.name.as_str(), ports.lower, ports.upper.used),
-        ("kubernetes", BandUsage { used: 1, free: 85 }, 1)
+        ("kubernetes", BandUsage { used: 1, free: 85, withheld: 0 }, 1)
     );
 }
 
@@ -151,14 +154,17 @@ fn report_includes_roles_and_pools() {
     let sizes: Vec<u64> = report.node_port_ranges.iter().map(|r| r.lower.free + r.upper.free).collect();
     assert_eq!(sizes, [899, 99, 0]);
     assert_eq!(report.node_port_ranges.iter().map(|r| r.blockers.count).collect::<Vec<_>>(), [1, 1, 0]);
-    assert_eq!(report.pools[0].kinds["ipv4"], [BandUsage::default(), BandUsage { used: 1, free: 15 }]);
+    assert_eq!(
+        report.pools[0].kinds["ipv4"],
+        [BandUsage::default(), BandUsage { used: 1, free: 15, withheld: 0 }]
+    );
     assert_eq!(report.pools[0].faults, ["10.1.0.0/24 is in no ServiceCIDR"]);
 }
 
 #[test]
 fn report_notes_what_it_could_not_check() {
     let report = report(&Objects::default(), &ReportOptions::default());
-    assert_eq!(report.notes.len(), 4, "{:?}", report.notes);
+    assert_eq!(report.notes.len(), 3, "{:?}", report.notes);
     assert!(serde_json::to_value(&report).unwrap()["serviceCIDRs"].is_array());
 }
 
@@ -170,7 +176,7 @@ fn report_omits_excluded_ports_and_unchecked_addresses_from_the_out_of_range_lis
         json!({"metadata": {"name": "excluded"}, "spec": {"firstPort": 30100, "lastPort": 30199, "role": "Excluded"}}),
     ]);
     assert_eq!(
-        report(&objects, &ReportOptions::default()).outside.first,
-        [OutOfRangeValue { service: "shop/c".into(), value: "node port 20000".into() }]
+        json!(report(&objects, &ReportOptions::default()).outside.first),
+        json!([{"service": "shop/c", "value": "node port 20000"}])
     );
 }

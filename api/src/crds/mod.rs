@@ -27,6 +27,14 @@ pub use nodeport::{NodePort, NodePortSpec};
 pub use nodeportrange::{NodePortRange, NodePortRangeSpec, NodePortRangeStatus, Role};
 pub use servicepool::{Fallback, Reservation, ServicePool, ServicePoolSpec, ServicePoolStatus};
 
+/// The label of an *exported* pool, which `ranges --export` prints. Of such a pool, only the reservations apply.
+pub const EXPORT_LABEL: &str = "service-control-plane.io/export";
+
+/// Whether a pool has [`EXPORT_LABEL`].
+pub fn is_exported(pool: &k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta) -> bool {
+    pool.labels.as_ref().is_some_and(|labels| labels.contains_key(EXPORT_LABEL))
+}
+
 /// The API group of the custom resources.
 pub const GROUP: &str = "service-control-plane.io";
 /// The only version of the API group.

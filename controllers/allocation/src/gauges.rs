@@ -14,6 +14,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use service_allocators::pools::{Availability, Kind, Withheld};
 use tokio::time::Instant;
 
 use crate::ledger::Ledger;
@@ -38,12 +39,8 @@ struct Sources {
 
 type Trends = BTreeMap<String, Trend>;
 
-/// The usage of a range.
-struct RangeUsage {
-    range: String,
-    used: u64,
-    free: u64,
-}
+/// The name and the counts of a range.
+type RangeUsage = (String, Availability);
 
 impl fmt::Debug for Gauges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,6 +62,12 @@ struct RangeLabels {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PoolLabels {
     pool: String,
+    kind: &'static str,
+    state: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct SharedLabels {
     kind: &'static str,
     state: &'static str,
 }
@@ -99,11 +102,23 @@ fn set(gauge: &Gauge, count: u64) {
     gauge.set(count.min(i64::MAX as u64) as i64);
 }
 
+/// The count for each value of the label `state`.
+pub(crate) fn states(values: &Availability) -> [(&'static str, u64); 4] {
+    let Withheld { reserved, cooling, .. } = values.withheld;
+    [
+        ("used", values.total_used()),
+        ("free", values.total_free()),
+        ("reserved", reserved),
+        ("cooling", cooling),
+    ]
+}
+
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Some(Sources { ledger, findings, started, trends }) = self.0.get() else { return Ok(()) };
         let (mut addresses, mut ports) = (Vec::new(), Vec::new());
         let pools: Family<PoolLabels, Gauge> = Family::default();
+        let shared: Family<SharedLabels, Gauge> = Family::default();
         let pending: Gauge = Gauge::default();
         let violations: Family<ViolationLabels, Gauge> = Family::default();
         ledger.with(|cache| {
@@ -117,27 +132,30 @@ impl Collector for Gauges {
                     })
                     .inc();
             }
-            for range in cache.allocations().addresses.usage() {
-                let (used, free) = (range.allocated, range.available);
-                addresses.push(RangeUsage { range: range.prefix.to_string(), used, free });
+            let policy = cache.policy(now);
+            for range in policy.ledger.addresses.usage() {
+                addresses.push((range.prefix.to_string(), policy.availability_in_cidr(range.prefix)));
             }
-            for (name, _, _) in cache.allocations().ports.named_ranges() {
-                // `fill` returns the numbers of used and free ports, for the lower and the upper band of the range.
-                let Some([lower, upper]) = cache.allocations().ports.fill(name) else { continue };
-                let (used, free) = (lower.0 + upper.0, lower.1 + upper.1);
-                ports.push(RangeUsage { range: name.to_owned(), used, free });
+            for (name, ..) in policy.ledger.ports.named_ranges() {
+                ports.extend(policy.availability_in_port_range(name).map(|values| (name.to_owned(), values)));
             }
-            for (_, pool) in cache.pool_state().names() {
-                for (kind, values) in cache.pool_state().availability(pool, cache.allocations(), now) {
-                    for (state, count) in [
-                        ("used", values.total_used()),
-                        ("free", values.total_free()),
-                        ("reserved", values.withheld.reserved),
-                        ("cooling", values.withheld.cooling),
-                    ] {
-                        let labels = PoolLabels { pool: pool.to_owned(), kind: kind.name(), state };
-                        set(&pools.get_or_create(&labels), count);
+            for (_, pool) in policy.pools.names() {
+                for (kind, values) in policy.pools.availability(pool, policy.ledger, now) {
+                    for (state, count) in states(&values) {
+                        set(
+                            &pools.get_or_create(&PoolLabels {
+                                pool: pool.to_owned(),
+                                kind: kind.name(),
+                                state,
+                            }),
+                            count,
+                        );
                     }
+                }
+            }
+            for kind in Kind::ALL {
+                for (state, count) in policy.shared(kind).iter().flat_map(states) {
+                    set(&shared.get_or_create(&SharedLabels { kind: kind.name(), state }), count);
                 }
             }
             set(&pending, cache.pending_services().len() as u64);
@@ -162,6 +180,8 @@ impl Collector for Gauges {
             (port_trends, now),
         )?;
         encode_metric(&mut encoder, "service_pool_values", "Values of ServicePools by state", &pools)?;
+        let help = "Values that a Service without a pool can get automatically, by state";
+        encode_metric(&mut encoder, "service_ledger_shared_values", help, &shared)?;
         encode_metric(&mut encoder, "service_ledger_findings", "Current audit findings, by reason", &found)?;
         let help = "Values of Services that violate a ServicePool or NodePortRange";
         encode_metric(&mut encoder, "service_ledger_policy_violations", help, &violations)?;
@@ -184,13 +204,17 @@ fn encode_usage(
 ) -> fmt::Result {
     let counts: Family<RangeStateLabels, Gauge> = Family::default();
     let forecasts: Family<RangeLabels, Gauge> = Family::default();
-    trends.retain(|range, _| ranges.iter().any(|usage| usage.range == *range));
-    for RangeUsage { range, used, free } in ranges {
-        for (state, count) in [("used", *used), ("free", *free)] {
+    trends.retain(|range, _| ranges.iter().any(|(other, _)| other == range));
+    for (range, values) in ranges {
+        // A range that is closed to every Service is not running out, so it has no series that an alert would read that way.
+        let is_closed = values.usable == 0 && values.size != [0, 0];
+        for (state, count) in states(values).into_iter().take(if is_closed { 1 } else { usize::MAX }) {
             set(&counts.get_or_create(&RangeStateLabels { range: range.clone(), state }), count);
         }
         let trend = trends.entry(range.clone()).or_default();
-        if let Some(time_until_full) = trend.time_until_full(now, *used, *free) {
+        if let Some(time_until_full) =
+            trend.time_until_full(now, values.total_used(), values.total_free()).filter(|_| !is_closed)
+        {
             set(&forecasts.get_or_create(&RangeLabels { range: range.clone() }), time_until_full.as_secs());
         }
     }

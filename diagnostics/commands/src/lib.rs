@@ -11,6 +11,7 @@ mod components;
 pub mod explain;
 pub mod flags;
 pub mod input;
+mod installation;
 pub mod logs;
 pub mod output;
 pub mod paint;

@@ -176,7 +176,7 @@ fn resume_ranges(config: &mut LabConfig, registry: &Registry, store: &Store<LabI
         config.service_cidrs = cidrs;
     }
     let ports = stored(service_api::crds::GROUP, "nodeportranges")
-        .and_then(|range| kinds::service_update::port_range(&serde_json::from_value(range).ok()?));
+        .and_then(|range| NodePortRange::of_object(&serde_json::from_value(range).ok()?));
     if let Some(ports) = ports.filter(|_| config.resume_node_ports) {
         config.node_ports = ports;
     }

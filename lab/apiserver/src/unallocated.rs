@@ -3,23 +3,21 @@
 //! With `--allocation=reconcile`, this server stores a Service without its cluster IP and node ports. The controller usually runs in
 //! another process, so this server can detect the controller only by the IPAddress and NodePort objects that it creates.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::PlanError;
-use service_allocators::plan::PriorAllocations;
-use service_allocators::pools::{Chooser, values_of};
+use service_allocators::admission::Refusal;
 use service_api::crds;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::follow::follow;
 use crate::registry::kinds::{ipaddress, nodeport, service_admission};
-use crate::registry::ledger_index::now;
+
 use crate::registry::verbs::Api;
 use crate::registry::{Allocation, LabIndex};
 use crate::store::{EventType, ListWatch, Stored, Update, View};
@@ -126,27 +124,14 @@ enum State {
 
 fn state_of(api: &Api, stored: &Stored) -> State {
     let Ok(service) = serde_json::from_slice::<Service>(&stored.body) else { return State::NothingToDo };
-    let mut planned = service.clone();
     let result = api.store.read(|view| {
         let namespace = api.registry.id("", "namespaces").and_then(|id| view.get(id, "", &stored.namespace));
-        if service_admission::waits_for_pool(
-            &view.index().services.live.pools,
-            &service,
-            namespace.map(AsRef::as_ref),
-        ) {
-            return None;
-        }
-        let labels = namespace.into_iter().flat_map(|namespace| namespace.labels.iter());
-        let labels: BTreeMap<_, _> =
-            labels.map(|(key, value)| (key.to_string(), value.to_string())).collect();
-        let (tracker, mut rng) = (&view.index().services.live, rand::rng());
-        let mut chooser = Chooser::new(&tracker.pools, &service, &labels, now(), &mut rng);
-        Some(tracker.ledger.plan_missing(&mut planned, &PriorAllocations::default(), &mut chooser))
+        service_admission::choose_missing(&view.index().services.live, namespace.map(AsRef::as_ref), &service)
     });
     match result {
         _ if service.metadata.deletion_timestamp.is_some() => State::NothingToDo,
-        Some(Ok(())) if values_of(&planned) != values_of(&service) => State::Allocatable,
-        None | Some(Err(PlanError::Internal { .. })) => State::Blocked,
-        Some(Ok(()) | Err(PlanError::Invalid(_))) => State::NothingToDo,
+        Ok(admitted) if !admitted.added.is_empty() => State::Allocatable,
+        Ok(_) | Err(Refusal::Invalid(_)) => State::NothingToDo,
+        Err(_) => State::Blocked,
     }
 }

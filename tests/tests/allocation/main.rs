@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod admission;
+mod agreement;
 mod audits;
 mod failed_writes;
 mod ledger_on_any_server;

@@ -131,10 +131,12 @@ fn the_reference_lists_exactly_the_keys_that_the_program_logs() {
 #[test]
 fn the_reference_lists_exactly_the_values_of_rule() {
     let mut found = BTreeSet::new();
-    for (file, function) in [("describe.rs", "rule"), ("policy.rs", "reason")] {
-        let tokens = read(&root("allocators/src/pools").join(file));
+    for (file, function) in
+        [("pools/describe.rs", "rule"), ("pools/policy.rs", "reason"), ("admission/rules.rs", "rule")]
+    {
+        let tokens = read(&root("allocators/src").join(file));
         let body = after(&tokens, &["fn", function])[0].iter().filter(|token| token.text.is_empty()).nth(1);
-        found.extend(after(&body.unwrap().children, &["=", ">"]).iter().map(|arm| string(&arm[0]).unwrap()));
+        found.extend(after(&body.unwrap().children, &["=", ">"]).iter().filter_map(|arm| string(&arm[0])));
     }
     // The webhook has further rules of its own.
     for file in &SOURCES["controllers/allocation"].files {

@@ -171,7 +171,7 @@ gold         ipv4       0/0         0/2         1         1        0
 gold         nodePorts  0/0         0/4         1         0        3";
     has(&stdout_of("ranges -f", dump_with_pool()), &[table]);
     let report: Value = serde_json::from_str(&stdout_of("ranges -o json -f", dump_with_pool())).unwrap();
-    assert_eq!(report["pools"][0]["kinds"]["ipv4"][1], json!({"used": 0, "free": 0}));
+    assert_eq!(report["pools"][0]["kinds"]["ipv4"][1], json!({"used": 0, "free": 0, "withheld": 2}));
     assert_eq!(
         report["poolValues"][0],
         json!({"pool": "gold", "kind": "ipv4", "free": 0, "reserved": 1, "coolingDown": 1})

@@ -37,7 +37,13 @@ async fn a_missing_node_port_is_attributed_to_the_allocator_unless_the_range_is_
     let holder = service("holder", &json!({"type": "NodePort", "clusterIP": "10.96.0.8", "ports": ports}));
     let path = SERVICES.replace("default", "kube-system");
     assert_eq!(lab.client.call("POST", &path, &holder).await.unwrap().0, 201);
-    assert_prints(&lab, "explain default/web", 0, &[FULL, "Widen the node port range"]).await;
+    assert_prints(
+        &lab,
+        "explain default/web",
+        0,
+        &["range is full: 2 of the 2 node ports 30000-30001", "Widen the node port range"],
+    )
+    .await;
     assert_prints(&lab, "explain nodeportrange kubernetes", 0, &[FULL]).await;
     assert_prints(&lab, "ranges", 0, &[FULL]).await;
     assert_prints(&lab, "check -A", 1, &["Problem NoNodePort", "Warning RangeFull", FULL]).await;

@@ -159,7 +159,7 @@ async fn ranges_reports_a_cluster_that_moves_to_a_new_range() {
         "cluster nodePorts 1/86 0/2682 0 0 2767",
         &format!("ServiceCIDR new (10.112.0.0/28) is filling: {users}"),
         "ServiceCIDR kubernetes (10.96.0.0/24) cannot be removed: it is used by kube-system/dns (10.96.0.10).",
-        "taken from Deployment kube-system/service-ledger",
+        "is 20000-22767, as in Deployment kube-system/service-ledger",
     ] {
         assert!(text.contains(expected), "{expected} is not in {text}");
     }

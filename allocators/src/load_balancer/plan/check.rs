@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::Planner;
+use crate::load_balancer::LoadBalancers;
 use crate::load_balancer::range::is_subnet_edge;
 use crate::load_balancer::{Exclusion, Pool, Problem, Reason};
 use crate::pools::Value;
@@ -12,7 +13,7 @@ impl Planner<'_> {
     /// Checks the rules that apply to every address of a Service, including an address that the Service already has. Returns the address's
     /// pool.
     pub(super) fn check(&self, address: IpAddr) -> Result<&Pool, Problem> {
-        self.check_exclusions(address)?;
+        self.allocator.check_exclusions(address)?;
         for holder in self.allocator.holders(address).filter(|holder| **holder != self.key) {
             self.check_sharing(address, holder)?;
         }
@@ -49,10 +50,7 @@ impl Planner<'_> {
             let message = format!("{address} is in {pool}, but the Service requests another pool");
             return Err(Problem::new(Reason::OutsideOfPools, message));
         }
-        if pool.avoids_subnet_edges && address.is_ipv4() && is_subnet_edge(address) {
-            let message = format!("{address} is excluded by avoidBuggyIPs of {pool}");
-            return Err(Problem::new(Reason::AddressExcluded, message));
-        }
+        pool.check_subnet_edge(address)?;
         let is_reserved_for_service = self.reserved_for(address) == Some(&self.key);
         if !is_reserved_for_service && self.allocator.state.is_cooling(address, &self.key, self.now) {
             let keeper = self.allocator.state.keeper_of(Value::Address(address)).unwrap_or_default();
@@ -64,16 +62,6 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn check_exclusions(&self, address: IpAddr) -> Result<(), Problem> {
-        match self.allocator.exclusions.iter().find(|exclusion| exclusion.range.contains(address)) {
-            Some(Exclusion { owner, alternative, .. }) => {
-                let message = format!("{address} belongs to {owner}; request another address{alternative}");
-                Err(Problem::new(Reason::AddressExcluded, message))
-            }
-            None => Ok(()),
-        }
-    }
-
     /// Checks that the Service can share an address with another Service that holds it.
     fn check_sharing(&self, address: IpAddr, holder: &ServiceKey) -> Result<(), Problem> {
         let other = self.allocator.claims.get(holder).map(|claim| &claim.sharing);
@@ -82,7 +70,8 @@ impl Planner<'_> {
         };
         match self.sharing.conflict(other) {
             Some(conflict) => {
-                let message = format!("{address} cannot be shared with Service {holder}: {conflict}");
+                let holder = holder.seen_from(self.key.namespace());
+                let message = format!("{address} cannot be shared with {holder}: {conflict}");
                 Err(Problem::new(Reason::SharingConflict, message))
             }
             None => Ok(()),
@@ -96,7 +85,8 @@ impl Planner<'_> {
         if !held.is_empty() && !held.contains(&address) {
             remedy += "; to swap addresses, first let one of the Services request a free address";
         }
-        Problem::new(Reason::AddressInUse, format!("{address} is used by Service {holder}; {remedy}"))
+        let holder = holder.seen_from(self.key.namespace());
+        Problem::new(Reason::AddressInUse, format!("{address} is used by {holder}; {remedy}"))
     }
 
     /// Checks the reservation of an address and the selectors of its pool. A reservation for the Service overrides the selectors.
@@ -109,7 +99,8 @@ impl Planner<'_> {
             if self.allocator.holders(address).all(|holder| holder != owner) {
                 let state = &self.allocator.state;
                 let pool = state.reserver_of(Value::Address(address)).unwrap_or_default();
-                let message = format!("{address} is reserved for Service {owner} in {pool}");
+                let message =
+                    format!("{address} is reserved for {} in {pool}", owner.seen_from(self.key.namespace()));
                 return Err(Problem::new(Reason::AddressReserved, message));
             }
         }
@@ -122,5 +113,29 @@ impl Planner<'_> {
 
     fn reserved_for(&self, address: IpAddr) -> Option<&ServiceKey> {
         self.allocator.state.reserved_for(Value::Address(address))
+    }
+}
+
+impl LoadBalancers {
+    pub(in crate::load_balancer) fn check_exclusions(&self, address: IpAddr) -> Result<(), Problem> {
+        match self.exclusions.iter().find(|exclusion| exclusion.range.contains(address)) {
+            Some(Exclusion { owner, alternative, .. }) => {
+                let message = format!("{address} belongs to {owner}; request another address{alternative}");
+                Err(Problem::new(Reason::AddressExcluded, message))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Pool {
+    pub(in crate::load_balancer) fn check_subnet_edge(&self, address: IpAddr) -> Result<(), Problem> {
+        if self.avoids_subnet_edges && address.is_ipv4() && is_subnet_edge(address) {
+            return Err(Problem::new(
+                Reason::AddressExcluded,
+                format!("{address} is excluded by avoidBuggyIPs of {self}"),
+            ));
+        }
+        Ok(())
     }
 }

@@ -15,7 +15,6 @@ use super::{LoadBalancers, Problem, Reason};
 use crate::pools::Seconds;
 use crate::prefix::Family;
 use crate::service_key::ServiceKey;
-use crate::spec;
 
 /// The addresses that a Service should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,7 +75,7 @@ impl LoadBalancers {
         namespace_labels: &'a Labels,
         now: Seconds,
     ) -> Planner<'a> {
-        let (key, sharing) = (spec::key(service), Sharing::of(service));
+        let (key, sharing) = (ServiceKey::of(service), Sharing::of(service));
         Planner { allocator: self, service, key, sharing, request, namespace_labels, now }
     }
 }

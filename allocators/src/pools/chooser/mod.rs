@@ -41,7 +41,6 @@ use crate::port::{PortError, PortLedger};
 use crate::prefix::Family;
 use crate::refusal::FULL_POOL_REMEDY;
 use crate::service_key::ServiceKey;
-use crate::spec;
 
 pub use self::hints::Hints;
 pub use self::shortage::Shortage;
@@ -77,7 +76,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
     ) -> Self {
         Self {
             pools,
-            service: spec::key(service),
+            service: ServiceKey::of(service),
             selection: pools.selection(service.metadata.labels.as_ref(), namespace),
             ports: ServicePorts::of(service),
             share: Share::WHOLE,
@@ -154,8 +153,10 @@ impl<'a, R: Rng> Chooser<'a, R> {
 
     /// Chooses one value. Returns `None` if the ranges are full, and an error if the remaining values are withheld from the Service.
     fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, Failure> {
-        if self.is_unrestricted() {
-            return Ok(wanted.choose_from_ranges(self.rng));
+        if self.is_unrestricted()
+            && let Some(value) = wanted.choose_from_ranges(self.rng)
+        {
+            return Ok(Some(value));
         }
         let skip_lists = self.hints.skip_lists(wanted);
         if let Some(value) = self.reserved_value(wanted)? {

@@ -142,12 +142,14 @@ impl<R: Rng> Chooser<'_, R> {
     /// Rejects the Service because its reserved value is allocated to another object.
     fn reject(&mut self, candidate: &Candidate) -> Failure {
         let (value, pool) = (candidate.value, self.pools.name(candidate.pool).to_owned());
-        let refusal = PoolRefusal::Reserved { value, owner: self.service.clone(), pool: pool.clone() };
+        let owner = self.service.seen_from(self.service.namespace());
+        let refusal = PoolRefusal::Reserved { value, owner, pool: pool.clone() };
         let resource = if value.kind() == Kind::Port { "nodeport" } else { "ipaddress" };
         let advice = self.hints.leak_notice(value).unwrap_or_else(|| {
             format!("release {value} (see `kubectl get {resource} {value}`) or remove the reservation")
         });
         let message = format!("{refusal}, but is still allocated; {advice}");
-        self.record_failure(Some(refusal), Shortage { message, pending: false, pools: vec![pool] })
+        let pending = self.hints.unconfirmed.contains(&value);
+        self.record_failure(Some(refusal), Shortage { message, pending, pools: vec![pool] })
     }
 }

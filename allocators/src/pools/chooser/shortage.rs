@@ -7,8 +7,9 @@ use rand::Rng;
 use super::wanted::Reuse;
 use super::{Chooser, Wanted};
 use crate::error::ChoiceError;
+use crate::pools::Withheld;
 use crate::pools::tied::{RESERVED_PORTS, describe_mismatch};
-use crate::pools::{Key, MAX_NAMED_POOLS, PoolId, PoolRefusal, Value, keys_of_kind};
+use crate::pools::{MAX_NAMED_POOLS, PoolId, PoolRefusal, Value, keys_of_kind};
 
 /// Why a Service did not get a value from its reservation, its pool or the ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,17 +36,6 @@ impl Failure {
     }
 }
 
-/// How many unallocated values of a pool cannot be chosen, for each cause. A value counts only for the first cause that applies.
-struct WithheldCounts {
-    reserved: u64,
-    /// Recently released, and still kept for the Service that had them.
-    cooling: u64,
-    /// Chosen for another request in flight.
-    held: u64,
-    /// Probably allocated by the API server for a failed request, and not freed yet.
-    leaked: u64,
-}
-
 impl<R: Rng> Chooser<'_, R> {
     /// Records a shortage. If the Service has already had a shortage for another value, the two shortages are merged and the later message
     /// is kept.
@@ -69,10 +59,8 @@ impl<R: Rng> Chooser<'_, R> {
     pub(super) fn pool_shortage(&self, wanted: Wanted<'_>, pool: PoolId) -> Shortage {
         let kind = wanted.kind();
         let (name, noun) = (self.pools.name(pool), kind.noun());
-        let [(lower_used, lower_free), (upper_used, upper_free)] =
-            self.pools.band_usage(pool, kind, wanted.ranges()).unwrap_or_default();
-        let (used, unallocated) = (lower_used + upper_used, lower_free.saturating_add(upper_free));
-        let total = used.saturating_add(unallocated);
+        let values = self.pools.availability_of(pool, kind, wanted.ranges(), self.now).unwrap_or_default();
+        let (used, total) = (values.total_used(), values.usable);
         let losses = self.pools.describe_losses(pool, kind).take(MAX_NAMED_POOLS);
         let losses = losses.fold(String::new(), |text, loss| text + "; " + &loss);
         if total == 0 {
@@ -81,8 +69,9 @@ impl<R: Rng> Chooser<'_, R> {
             return Shortage { message, pending: false, pools: Vec::new() };
         }
 
-        let WithheldCounts { reserved, cooling, held, leaked } = self.count_withheld(wanted, pool);
-        let planned = unallocated.saturating_sub(reserved + cooling + held + leaked);
+        let Withheld { reserved, cooling, .. } = values.withheld;
+        let [held, leaked] = self.count_in_flight(wanted, pool);
+        let planned = values.total_free().saturating_sub(held + leaked);
         let mut counts = vec![format!("{used} used, {reserved} reserved, {cooling} cooling down")];
         for (count, cause) in [
             (held, "held for other requests"),
@@ -127,27 +116,22 @@ impl<R: Rng> Chooser<'_, R> {
         )
     }
 
-    fn count_withheld(&self, wanted: Wanted<'_>, pool: PoolId) -> WithheldCounts {
+    /// How many free values of a pool were chosen for other requests in flight, and how many further ones have probably leaked.
+    fn count_in_flight(&self, wanted: Wanted<'_>, pool: PoolId) -> [u64; 2] {
         let (pools, kind) = (self.pools, wanted.kind());
-        let mut counted = BTreeSet::new();
-        let mut count = |keys: &mut dyn Iterator<Item = Key>| {
-            keys.filter(|key| pools.pool_at(kind, *key) == Some(pool))
-                .filter_map(|key| Value::from_key(kind, key))
-                .filter(|value| wanted.is_free(*value) && counted.insert(*value))
-                .count() as u64
+        let is_free = |value: &Value| {
+            value.kind() == kind
+                && pools.pool_containing(*value) == Some(pool)
+                && wanted.is_free(*value)
+                && pools.why_withheld(*value, self.now).is_none()
         };
-        let cooling = pools.cooling_in(pool).flat_map(|cooling| cooling.cooling_at(self.now));
-        let cooling = cooling.filter(|(entry_kind, ..)| *entry_kind == kind);
-        let leaked = self.hints.leaked.iter().filter(|value| value.kind() == kind);
-        WithheldCounts {
-            reserved: count(&mut keys_of_kind(&pools.reserved, kind)),
-            cooling: count(&mut cooling.map(|(_, key, _)| key)),
-            held: count(&mut keys_of_kind(&pools.holds, kind)),
-            leaked: count(&mut leaked.map(|value| value.kind_and_key().1)),
-        }
+        let held = keys_of_kind(&pools.holds, kind).filter_map(|key| Value::from_key(kind, key));
+        let leaked: BTreeSet<Value> =
+            self.hints.leaked.iter().copied().filter(|value| !pools.is_held(*value)).collect();
+        [held.filter(is_free).count() as u64, leaked.into_iter().filter(is_free).count() as u64]
     }
 
-    /// Explains why this Service gets no value although the ranges have unallocated values. Returns `None` if all values are allocated,
+    /// Explains why this Service gets no value although the ranges have unallocated values. Returns `None` if nothing withholds a value,
     /// because the planner has its own message for that case.
     pub(super) fn range_shortage(&self, wanted: Wanted<'_>) -> Option<Shortage> {
         let kind = wanted.kind();
@@ -156,29 +140,22 @@ impl<R: Rng> Chooser<'_, R> {
             used += set.taken();
             unallocated = unallocated.saturating_add(set.free());
         }
-        if unallocated == 0 {
+        let own_pool = self.membership().pool(kind);
+        let largest =
+            self.pools.largest_withholder(kind, wanted.ranges(), self.now, |id| Some(id) != own_pool);
+        if largest.is_none() && (unallocated == 0 || self.is_unrestricted()) {
             return None;
         }
-        let has_unallocated = |id: &PoolId| {
-            self.pools
-                .band_usage(*id, kind, wanted.ranges())
-                .is_some_and(|bands| bands.iter().any(|(_, free)| *free > 0))
+        let withheld = match unallocated {
+            0 => String::new(),
+            _ => format!(
+                ", and {unallocated} are reserved, cooling down, in exclusive ServicePools or being allocated"
+            ),
         };
-        let pools = self.pools.ids().filter(has_unallocated).take(MAX_NAMED_POOLS);
-        let names: Vec<&str> = pools.map(|id| self.pools.name(id)).collect();
-        let remedy = if names.is_empty() {
-            String::new()
-        } else {
-            let causes: BTreeSet<String> = names.iter().map(|name| self.other_causes(wanted, name)).collect();
-            format!(
-                "; add a range, or change ServicePool {}{}",
-                names.join(" or "),
-                causes.into_iter().collect::<String>()
-            )
-        };
+        let remedy = largest.map_or_default(|largest| format!("; {largest}; change it, or add a range"));
         Some(Shortage {
             message: format!(
-                "range is full: {used} {} are used, and {unallocated} are reserved, cooling down, in exclusive ServicePools or being allocated{}{remedy}",
+                "range is full: {used} {} are used{withheld}{}{remedy}",
                 kind.noun(),
                 self.own_reservations(wanted)
             ),

@@ -6,6 +6,7 @@ mod policy;
 mod reservations;
 mod rules;
 mod sequences;
+mod shortages;
 mod wide;
 
 use k8s_openapi::api::core::v1::Service;
@@ -83,6 +84,14 @@ impl Cluster {
         let plan = self.plan(&mut service).map_err(|error| error.to_string())?;
         self.commit(&plan);
         Ok(service)
+    }
+
+    fn policy(&self) -> Policy<'_> {
+        Policy { pools: &self.pools, ledger: &self.ledger, now: self.now }
+    }
+
+    fn counts(&self, pool: &str, kind: Kind) -> Availability {
+        self.pools.availability(pool, &self.ledger, self.now)[&kind]
     }
 
     fn delete(&mut self, service: &Service) {

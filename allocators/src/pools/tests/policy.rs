@@ -103,7 +103,7 @@ fn create_takes_the_address_from_a_nested_pool_and_the_node_port_from_the_outer_
     assert_eq!(cluster.pools.faults(), []);
     let web = create(&mut cluster, service("web", json!({}))).unwrap();
     assert_eq!((ip(&web).as_str(), port(&web)), ("10.96.0.128", 30005));
-    assert_eq!(cluster.pools.usage_of("all", &cluster.ledger).unwrap().total(Kind::V4), Some((0, 253)));
+    assert_eq!(cluster.pools.availability("all", &cluster.ledger, 0)[&Kind::V4].total_free(), 253);
 }
 
 #[rstest]

@@ -289,10 +289,10 @@ fn usage_counts_requested_and_chosen_values_by_band() {
     let mut cluster = Cluster::new(&[gold_pool(json!({"lowerBand": {"addresses": 4}}))]);
     cluster.create("a", json!({"clusterIP": "10.96.0.129", "clusterIPs": ["10.96.0.129"]})).unwrap();
     cluster.create("b", json!({})).unwrap();
-    let usage: Vec<PoolUsage> = cluster.pools.usage(&cluster.ledger).collect();
-    assert_eq!(usage[0].kinds[&Kind::V4], [(1, 3), (1, 11)]);
-    assert_eq!(usage[0].total(Kind::Port), Some((2, 8)));
-    assert_eq!(usage[0].total(Kind::V6), None);
+    let [addresses, ports] = [Kind::V4, Kind::Port].map(|kind| cluster.counts("gold", kind));
+    assert_eq!((addresses.used, addresses.free), ([1, 1], [3, 11]));
+    assert_eq!((ports.total_used(), ports.total_free()), (2, 8));
+    assert!(!cluster.pools.availability("gold", &cluster.ledger, 0).contains_key(&Kind::V6));
 }
 
 #[test]
@@ -318,7 +318,8 @@ fn pool_that_covers_a_whole_range_has_the_same_bands_by_default() {
         let created = cluster.create(&format!("s{number}"), json!({"type": "ClusterIP"})).unwrap();
         assert!(ip(&created).parse::<std::net::Ipv4Addr>().unwrap().octets()[3] > 16, "{}", ip(&created));
     }
-    assert_eq!(cluster.pools.usage_of("all", &cluster.ledger).unwrap().kinds[&Kind::V4], [(0, 16), (238, 0)]);
+    let counts = cluster.counts("all", Kind::V4);
+    assert_eq!((counts.used, counts.free), ([0, 238], [16, 0]));
 }
 
 #[rstest]

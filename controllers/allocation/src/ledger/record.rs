@@ -145,7 +145,7 @@ impl Record {
     }
 
     /// Its address or port, unless its name is invalid.
-    pub(crate) fn value(&self) -> Option<Value> {
+    pub fn value(&self) -> Option<Value> {
         self.kind.value_of(&self.name)
     }
 

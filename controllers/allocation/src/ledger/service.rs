@@ -9,10 +9,7 @@ use service_allocators::pools::{Seconds, Value};
 use service_allocators::port::Protocols;
 use service_allocators::{Claim, ServiceKey, non_canonical_addresses};
 use service_api::crds::nodeport::{self, NodePortSpec};
-use service_api::service::{
-    CLUSTER_IP_NONE, families, needs_cluster_ip, needs_health_check, needs_node_port, ports, spec_of,
-    stored_cluster_ips, type_of,
-};
+use service_api::service::{CLUSTER_IP_NONE, families, spec_of, stored_cluster_ips};
 use service_client::text::Uid;
 use smallvec::SmallVec;
 
@@ -150,28 +147,14 @@ impl CachedService {
 
 /// Whether a Service still needs a cluster IP, a node port or a health check node port.
 fn needs_values(spec: &ServiceSpec) -> bool {
-    let ips = stored_cluster_ips(spec);
-    let needs_address = needs_cluster_ip(spec) && ips != [CLUSTER_IP_NONE] && {
-        let family_count = families(spec).len().max(1);
-        let may_need_second = match spec.ip_family_policy.as_deref() {
-            Some("RequireDualStack") => true,
-            // Once `ipFamilies` is filled in, it shows whether the cluster had a second family for this Service.
-            Some("PreferDualStack") => families(spec).is_empty(),
-            _ => false,
-        };
-        ips.len() < family_count || ips.iter().any(String::is_empty) || (may_need_second && ips.len() < 2)
-    };
-    let allocates_node_ports = match type_of(spec) {
-        "NodePort" => true,
-        "LoadBalancer" => spec.allocate_load_balancer_node_ports.unwrap_or(true),
+    let may_need_second = match spec.ip_family_policy.as_deref() {
+        Some("RequireDualStack") => true,
+        // Once `ipFamilies` is filled in, it shows whether the cluster had a second family for this Service.
+        Some("PreferDualStack") => families(spec).is_empty(),
         _ => false,
     };
-    let is_unset = |number: Option<i32>| number.is_none_or(|number| number == 0);
-    needs_address
-        || (allocates_node_ports
-            && needs_node_port(spec)
-            && ports(spec).iter().any(|port| is_unset(port.node_port)))
-        || (needs_health_check(spec) && is_unset(spec.health_check_node_port))
+    let has_one_address = matches!(stored_cluster_ips(spec), [only] if only != CLUSTER_IP_NONE);
+    !service_allocators::missing_values(spec).is_empty() || (may_need_second && has_one_address)
 }
 
 /// A Service reduced to the fields that concern node ports, or `None` if it has no node ports.

@@ -262,10 +262,7 @@ impl Reconciler for PoolReconciler {
         } else if let Some(object) = metallb {
             self.apply(attempt, &object, events, pool::metallb_pool_patch(&object, &usage)).await?;
         }
-        let next = [usage.withheld_v4, usage.withheld_v6]
-            .iter()
-            .filter_map(|withheld| withheld.first_available)
-            .min();
+        let next = usage.families.values().filter_map(|(values, _)| values.withheld.first_available).min();
         Ok(next.map(|at| Duration::from_secs((at - now.as_second()).max(1).unsigned_abs())))
     }
 }

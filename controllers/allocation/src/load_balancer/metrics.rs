@@ -1,10 +1,12 @@
 //! Gauges for the usage and faults of load balancer pools, and for the number of Services with and without an address.
 
+use crate::gauges::states;
 use k8s_openapi::api::core::v1::Service;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use service_allocators::load_balancer::{ASSIGNED_CONDITION, PoolKind, Usage, condition};
+use service_allocators::pools::Kind;
 
 type Gauges = Family<Vec<(&'static str, String)>, Gauge>;
 
@@ -21,7 +23,7 @@ impl LoadBalancerMetrics {
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self::default();
         for (name, help, family) in [
-            ("pool_addresses", "Used and free addresses of a pool, by IP family", &new.addresses),
+            ("pool_addresses", "The addresses of a pool, by IP family and state", &new.addresses),
             ("pool_faults", "Invalid entries and overlaps of a pool", &new.faults),
             (
                 "services",
@@ -42,11 +44,10 @@ impl LoadBalancerMetrics {
             None => _ = gauges.remove(labels),
         };
         set(&self.faults, &pool, usage.and_then(|usage| usage.faults.len().try_into().ok()));
-        for (family, fill) in
-            [("IPv4", usage.and_then(|usage| usage.v4)), ("IPv6", usage.and_then(|usage| usage.v6))]
-        {
-            for (state, value) in [("used", fill.map(|fill| fill.used)), ("free", fill.map(|fill| fill.free))]
-            {
+        for (family, kind) in [("IPv4", Kind::V4), ("IPv6", Kind::V6)] {
+            let values = usage.and_then(|usage| usage.families.get(&kind)).map(|(values, _)| *values);
+            for (state, count) in states(&values.unwrap_or_default()) {
+                let value = values.map(|_| i64::try_from(count).unwrap_or(i64::MAX));
                 let labels =
                     [pool.clone(), vec![("family", family.to_owned()), ("state", state.to_owned())]].concat();
                 set(&self.addresses, &labels, value);

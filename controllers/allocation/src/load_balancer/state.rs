@@ -17,6 +17,7 @@ use service_allocators::load_balancer::{
 };
 use service_allocators::pools::Seconds;
 use service_api::crds::LoadBalancerPool;
+use service_api::crds::is_exported;
 use service_api::crds::metallb::IPAddressPool;
 use service_api::service::spec_of;
 use service_client::objects::Lenient;
@@ -209,8 +210,13 @@ impl State {
             allocator.remove_service(&key, now)
         };
         neighbours.extend(allocator.neighbours(&key));
-        let pools: Vec<String> =
-            addresses.iter().filter_map(|ip| Some(allocator.pool_of(*ip)?.name.clone())).collect();
+        let exported = allocator.exported().iter().filter(|pool| pool.reserves_any(&key, &addresses));
+        let pools: Vec<String> = addresses
+            .iter()
+            .filter_map(|ip| allocator.pool_of(*ip))
+            .chain(exported)
+            .map(|pool| pool.name.clone())
+            .collect();
         self.feeds.usage.publish(&pools);
         let (service, neighbours) = (name.name.clone(), neighbours.into_iter().collect());
         self.feeds.addresses.publish(&AddressChange { service, neighbours, has_freed_address: freed });
@@ -223,8 +229,9 @@ impl State {
                 self.feeds.new_addresses.publish(&());
                 continue;
             }
-            let has_same_spec =
-                old.map(|old| old.spec).as_ref() == self.caches.native_pools.get(&name).map(|new| &new.spec);
+            let has_same_spec = old.zip(self.caches.native_pools.get(&name)).is_some_and(|(old, new)| {
+                old.spec == new.spec && is_exported(&old.metadata) == is_exported(&new.metadata)
+            });
             self.pool_changed(name, has_same_spec);
         }
     }

@@ -6,10 +6,11 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use serde_json::{Value, json};
 use service_allocators::ServiceKey;
+use service_allocators::pools::Availability;
 use service_allocators::pools::Violation;
 use service_allocators::port::DEFAULT_RANGE;
 use service_api::crds::nodeportrange::FINALIZER;
-use service_api::crds::{BandFill, Fill, NodePortRange, NodePortRangeStatus, Role};
+use service_api::crds::{NodePortRange, NodePortRangeStatus, Role};
 
 use crate::ledger::LedgerCache;
 
@@ -55,9 +56,13 @@ pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp)
     let before = range.status.clone().unwrap_or_default();
     let ready =
         if is_being_deleted { terminating_condition(&blocking_ports) } else { ready_condition(cache, range) };
-    let ports = if is_being_deleted { before.ports } else { band_usage(cache, range) };
-    let event = event_for(range, &before, &ready, ports);
-    let summary = status_summary(&ready, ports);
+    let values = availability(cache, range, now).filter(|_| !is_being_deleted);
+    let ports = if is_being_deleted { before.ports } else { values.as_ref().map(Availability::band_fill) };
+    let event = event_for(range, &before, &ready, values);
+    let used = values.map_or_default(|values| {
+        format!(", {} of {} ports used", values.total_used(), values.size[0] + values.size[1])
+    });
+    let summary = ready.summary() + &used;
     let status = NodePortRangeStatus { conditions: conditions(cache, range, &before, ready, now), ports };
     let differs = range.status.as_ref() != Some(&status);
     RangeDecision {
@@ -73,19 +78,23 @@ fn event_for(
     range: &NodePortRange,
     before: &NodePortRangeStatus,
     ready: &DesiredCondition,
-    ports: Option<BandFill>,
+    values: Option<Availability>,
 ) -> Option<(&'static str, String)> {
     let was_terminating = before.conditions.iter().any(|condition| condition.reason == TERMINATING);
     if range.metadata.deletion_timestamp.is_some() && !was_terminating {
-        let message = format!(
-            "The NodePortRange will be deleted when no allocated port depends on it: {}",
-            ready.message
-        );
-        return Some(("NodePortRangeInUse", message));
+        let message = "The NodePortRange will be deleted when no allocated port depends on it; its Ready condition names the Services";
+        return Some(("NodePortRangeInUse", message.to_owned()));
     }
-    let became_full =
-        range.spec.role == Role::Dynamic && ready.is_true && is_full(ports) && !is_full(before.ports);
-    became_full.then(|| ("PortRangeFull", full_message(range, ports)))
+    let values = values.filter(|values| values.is_wholly_usable() && values.total_free() == 0)?;
+    let was_full = before.ports.is_some_and(|ports| ports.upper.free == 0 && ports.lower.free == 0);
+    (range.spec.role == Role::Dynamic && ready.is_true && !was_full).then(|| {
+        let message = format!(
+            "Port range {}-{} is full: {} of its {} ports are allocated{}; create another NodePortRange to make room for new \
+             Services (kube-apiserver accepts only ports within its --service-node-port-range)",
+            range.spec.first_port, range.spec.last_port, values.usable - values.withheld.count(), values.usable, values.describe_withheld("")
+        );
+        ("PortRangeFull", message)
+    })
 }
 
 /// Every range has `Ready`, and an excluded range also has `Compliant`.
@@ -132,7 +141,7 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> DesiredCon
     let mut named: Vec<String> = violations
         .iter()
         .take(MAX_NAMED_SERVICES)
-        .map(|(service, violation)| format!("Service {service}: {violation}"))
+        .map(|(service, violation)| format!("Service {service}: {}", violation.full_message()))
         .collect();
     if violations.len() > MAX_NAMED_SERVICES {
         named.push(format!("and {} more", violations.len() - MAX_NAMED_SERVICES));
@@ -143,15 +152,6 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> DesiredCon
         reason: first.reason().to_owned(),
         message: named.join("; "),
     }
-}
-
-fn status_summary(desired: &DesiredCondition, ports: Option<BandFill>) -> String {
-    let used = ports.map_or_else(String::new, |BandFill { lower, upper }| {
-        let used = lower.used.saturating_add(upper.used);
-        let all = used.saturating_add(lower.free).saturating_add(upper.free);
-        format!(", {used} of {all} ports used")
-    });
-    format!("{}{used}", desired.summary())
 }
 
 /// The write that adds or removes our finalizer, or `None` if no change is needed.
@@ -311,21 +311,10 @@ fn terminating_condition(blocking_ports: &[(u16, String)]) -> DesiredCondition {
     DesiredCondition { kind: "Ready", is_true: false, reason: TERMINATING.to_owned(), message }
 }
 
-fn is_full(ports: Option<BandFill>) -> bool {
-    ports.is_some_and(|ports| ports.upper.free == 0 && ports.lower.free == 0)
-}
-
-fn full_message(range: &NodePortRange, ports: Option<BandFill>) -> String {
-    let used = ports.map_or_default(|ports| ports.upper.used.saturating_add(ports.lower.used));
-    format!(
-        "Port range {}-{} is full: all of its {used} ports are allocated; create another NodePortRange to make room for new \
-         Services (kube-apiserver accepts only ports within its --service-node-port-range)",
-        range.spec.first_port, range.spec.last_port
-    )
-}
-
-/// The used and free ports in the lower and upper band of a range. Dynamic allocation prefers the upper band.
-fn band_usage(cache: &LedgerCache, range: &NodePortRange) -> Option<BandFill> {
-    let [lower, upper] = cache.allocations().ports.fill(range.metadata.name.as_deref()?)?;
-    Some(BandFill { lower: Fill::of(lower.0, lower.1), upper: Fill::of(upper.0, upper.1) })
+pub(crate) fn availability(
+    cache: &LedgerCache,
+    range: &NodePortRange,
+    now: Timestamp,
+) -> Option<Availability> {
+    cache.policy(now.as_second()).availability_in_port_range(range.metadata.name.as_deref()?)
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Availability, Kind, Level, Seconds};
 use service_api::crds::servicepool::{MAX_COOLING, User};
-use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
+use service_api::crds::{ServicePool, ServicePoolStatus};
 use service_controller::report::words::few;
 
 use super::plan::{DesiredCondition, PlannedPatch, RangeDecision, compliance, with_condition};
@@ -65,7 +65,7 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let conditions = with_condition(&conditions, filling_condition, generation, now);
     let conditions = with_condition(&conditions, compliant_condition(cache, name), generation, now);
     let honored = reservations_condition(missed_reservations(cache, pool, now.as_second()));
-    let fill = |kind| usage.get(&kind).map(band_usage);
+    let fill = |kind| usage.get(&kind).map(Availability::band_fill);
     let mut status = ServicePoolStatus {
         observed_generation: generation,
         conditions: with_condition(&conditions, honored, generation, now),
@@ -94,7 +94,7 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
 fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage) -> DesiredCondition {
     let faults = cache.pool_state().faults().iter().filter(|fault| fault.pool == name);
     let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
-    let empty = usage.iter().find(|(_, values)| values.total_size() == 0);
+    let empty = usage.iter().find(|(_, values)| values.usable == 0);
     let is_ready = faults.is_empty() && empty.is_none();
     let (reason, message) = match empty {
         _ if !faults.is_empty() => ("Faulty", faults.join("; ")),
@@ -120,17 +120,18 @@ fn compliant_condition(cache: &LedgerCache, name: &str) -> DesiredCondition {
     compliance(&found)
 }
 
-/// Describes each reservation of the pool that a stored Service has missed.
+/// Describes each reservation of the pool that is blocked, or that a stored Service has missed.
 fn missed_reservations(cache: &LedgerCache, pool: &ServicePool, now: Seconds) -> Vec<String> {
     let reservations = pool.spec.reservations.iter();
     let owners: BTreeSet<_> = reservations
         .map(|reservation| ServiceKey::new(&*reservation.namespace, &*reservation.name))
         .collect();
     let missed = owners.iter().flat_map(|owner| cache.missed_reservations(owner, now));
-    missed
+    let missed = missed
         .filter(|unused| Some(&unused.pool) == pool.metadata.name.as_ref())
-        .map(|unused| unused.message)
-        .collect()
+        .map(|unused| unused.message);
+    let blocked = cache.policy(now).blocked_reservations(pool, |value| cache.tracker.holder_of(value));
+    blocked.iter().map(ToString::to_string).chain(missed).collect()
 }
 
 /// The condition of a ServicePool or a LoadBalancerPool whose missed reservations have these `messages`.
@@ -166,11 +167,6 @@ fn status_patch(status: &ServicePoolStatus) -> serde_json::Value {
     patch
 }
 
-fn band_usage(values: &Availability) -> BandFill {
-    let [lower, upper] = [0, 1].map(|band| Fill::of(values.used[band], values.free[band]));
-    BandFill { lower, upper }
-}
-
 /// Reads the level of usage from a pool's `Filling` condition.
 pub(crate) fn recorded_usage_level(conditions: &[Condition]) -> Level {
     let filling = conditions.iter().find(|condition| condition.type_ == FILLING);
@@ -195,18 +191,10 @@ struct Fullness {
 
 /// Finds the pool's fullest kind of value. `before` is the level of usage in the pool's current status.
 fn fullness(usage: &Usage, before: Level, other_causes: impl Fn(Kind) -> String) -> Fullness {
-    let levels = usage.iter().filter(|(_, values)| values.total_size() > 0).map(|(kind, values)| {
-        let (used, withheld) = (values.total_used(), values.withheld);
-        let withheld_suffix = if withheld.count() == 0 {
-            String::new()
-        } else {
-            format!(", with {withheld}{}", other_causes(*kind))
-        };
-        Fullness {
-            level: before.next(used + withheld.count(), values.total_free()),
-            kind: Some(*kind),
-            text: format!("{used} of {} {} are used{withheld_suffix}", values.total_size(), kind.noun()),
-        }
+    let levels = usage.iter().filter(|(_, values)| values.usable > 0).map(|(kind, values)| {
+        let withheld = values.describe_withheld(&other_causes(*kind));
+        let text = format!("{} of {} {} are used{withheld}", values.total_used(), values.usable, kind.noun());
+        Fullness { level: values.level(before), kind: Some(*kind), text }
     });
     levels.max_by_key(|fullness| fullness.level).unwrap_or_default()
 }

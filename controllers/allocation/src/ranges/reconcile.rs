@@ -21,7 +21,7 @@ use super::pools;
 use crate::ledger::Ledger;
 use crate::work::{Feeds, Subject, all_in_ranges, everything};
 
-/// A pool is reconciled again when its status is due to change, for example when a reservation expires. The wait is at most this long.
+/// A pool or a range is reconciled again when its status is due to change, for example when a reservation expires. The wait is at most this long.
 const LONGEST_WAIT: Duration = Duration::from_hours(24);
 
 /// The reconciler of either node-port-range-controller or service-pool-controller, depending on `controller`.
@@ -43,8 +43,10 @@ impl Reconciler for RangeController {
             // A new range is reconciled immediately, because nothing protects it from deletion until it has its finalizer.
             let all_now = |_: &Self, ()| everything(Urgency::Now, Event::RangesOrPools);
             let all_soon = |_: &Self, ()| everything(Urgency::Debounced, Event::UsageChanged);
+            let after_pool = |_: &Self, _| everything(Urgency::Debounced, Event::UsageChanged);
             Controller::for_stream(queue.track(ranges.subscribe(), self, all_now), queue.store())
                 .watches_stream(usage.subscribe(), queue.mapper(self, all_soon))
+                .watches_stream(pools.subscribe(), queue.mapper(self, after_pool))
         }
     }
 
@@ -66,6 +68,10 @@ impl Reconciler for RangeController {
     }
 }
 
+fn wait_until(expiry: Option<i64>, now: Timestamp) -> Option<Duration> {
+    expiry.map(|until| Duration::from_secs(until.abs_diff(now.as_second())).min(LONGEST_WAIT))
+}
+
 fn pool_itself(_: &RangeController, (pool, event): (ObjectName, Event)) -> Vec<WorkItem<ObjectName>> {
     let urgency = if event == Event::UsageChanged { Urgency::Debounced } else { Urgency::Now };
     vec![WorkItem::new(pool, urgency, event)]
@@ -85,6 +91,7 @@ impl RangeController {
         let now = Timestamp::now();
         let planned = self.ledger.with(|cache| {
             cache.count_users();
+            cache.tracker.pools.advance(now.as_second(), &cache.tracker.ledger);
             cache.index_violations(now.as_second());
             let pool = cache.pools().get(name)?;
             let expiry = pools::next_change(cache, name, now.as_second());
@@ -92,7 +99,7 @@ impl RangeController {
         });
         let Some((decision, pool, expiry)) = planned else { return Ok(None) };
         self.apply(attempt, ObjectKind::Pools, &pool, decision).await?;
-        Ok(expiry.map(|until| Duration::from_secs(until.abs_diff(now.as_second())).min(LONGEST_WAIT)))
+        Ok(wait_until(expiry, now))
     }
 
     async fn reconcile_range(&self, attempt: &Attempt, name: &str) -> Outcome {
@@ -100,12 +107,13 @@ impl RangeController {
         let planned = self.ledger.with(|cache| {
             cache.index_violations(now.as_second());
             let range = cache.port_ranges().get(name)?;
-            Some((plan::decide(cache, range, now), range.clone()))
+            let expiry =
+                plan::availability(cache, range, now).and_then(|values| values.withheld.first_available);
+            Some((plan::decide(cache, range, now), range.clone(), expiry))
         });
-        if let Some((decision, range)) = planned {
-            self.apply(attempt, ObjectKind::NodePortRanges, &range, decision).await?;
-        }
-        Ok(None)
+        let Some((decision, range, expiry)) = planned else { return Ok(None) };
+        self.apply(attempt, ObjectKind::NodePortRanges, &range, decision).await?;
+        Ok(wait_until(expiry, now))
     }
 
     /// Sends at most one patch. If it changes the finalizers, the watch delivers the new version of the object, and the reconcile of that

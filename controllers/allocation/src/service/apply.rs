@@ -55,7 +55,7 @@ impl Writer<'_> {
         let result = self.allocate_and_release(plan, &mut stored).await;
         stored.log(self.attempt, self.ledger, self.key, plan);
         if stored.patched {
-            self.warn_of_ambiguous_reservations(plan);
+            self.emit_warnings(plan);
         }
         if result.is_err() && !plan.reclaims.is_empty() {
             self.attempt.hold_back(PAUSE_AFTER_RECLAIM);
@@ -63,11 +63,12 @@ impl Writer<'_> {
         result
     }
 
-    fn warn_of_ambiguous_reservations(self, plan: &Plan) {
+    fn emit_warnings(self, plan: &Plan) {
         let Some((uid, _)) = &plan.service_version else { return };
-        for message in plan.ambiguous_reservations.iter().cloned() {
-            let reason = "AmbiguousReservation";
-            self.attempt.emit(service_warning(self.key, uid.clone(), reason, message));
+        for warning in &plan.warnings {
+            if let Some(reason) = warning.event_reason() {
+                self.attempt.emit(service_warning(self.key, uid.clone(), reason, warning.to_string()));
+            }
         }
     }
 

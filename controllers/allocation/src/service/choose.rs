@@ -4,19 +4,20 @@
 //! needs.
 //!
 //! A value that already has a record for the Service is reused. Such a record exists after a crash between creating the record and
-//! patching the Service. The other values come from the planner of `service-allocators`, which applies the ServicePools and prefers the
+//! patching the Service. The other values come from [`admit`], which applies the ServicePools and prefers the
 //! upper band of a range.
 
 use k8s_openapi::api::core::v1::Service;
 use rand::Rng;
+use service_allocators::ServiceKey;
+use service_allocators::admission::{Admitted, Choose, Enforcer, Request, admit};
 use service_allocators::plan::PriorAllocations;
-use service_allocators::pools::{Chooser, Hints, Seconds, Value, is_system_service};
-use service_allocators::{AddressError, FailureCause, PlanError, PortError, ServiceKey};
+use service_allocators::pools::{Hints, Seconds, Value};
 use service_api::crds::nodeport::Purpose;
 use service_api::service::{ports, spec_of};
 use service_client::text::Uid;
 
-use super::problem::{Problem, Reason};
+use super::problem::Problem;
 use crate::ledger::{LedgerCache, Record};
 
 /// Returns the Service with its cluster IPs, node ports and health check node port. It gets all of them or none.
@@ -31,15 +32,17 @@ pub(super) fn fill_in_values(
     rejected: &[Value],
     now: Seconds,
     rng: &mut impl Rng,
-) -> Result<Service, Problem> {
-    let (labels, required) =
-        (cache.namespaces.labels(key.namespace()), cache.namespaces.required_pool(key.namespace()));
-    if let Err(unmet) = cache.pool_state().check_required(pending, Some(labels), required)
-        && !is_system_service(key)
-    {
-        return Err(Problem { reason: Reason::PoolRequired, message: unmet.to_string(), cause: None });
-    }
-    // `hints.leaked` lists values that look free but that the API server will probably refuse. The `Chooser` avoids them, so the rejected
+) -> Result<Admitted, Problem> {
+    let request = Request {
+        tracker: &cache.tracker,
+        enforcer: &Enforcer::Server,
+        new: pending,
+        old: Some(pending),
+        namespace_labels: Some(cache.namespaces.labels(key.namespace())),
+        required_pool: cache.namespaces.required_pool(key.namespace()),
+        now,
+    };
+    // `hints.leaked` lists values that look free but that the API server will probably refuse. Admission avoids them, so the rejected
     // values go there.
     let mut hints = Hints::default();
     hints.leaked = rejected.to_vec();
@@ -48,11 +51,8 @@ pub(super) fn fill_in_values(
         .filter_map(Record::value)
         .collect();
     let mut plan_with = |reusable: &PriorAllocations| {
-        let chooser = Chooser::new(cache.pool_state(), pending, labels, now, rng);
-        let mut service = pending.clone();
-        let planned =
-            cache.allocations().plan_missing(&mut service, reusable, &mut chooser.with_hints(&hints));
-        planned.map(|()| service).map_err(problem_of)
+        admit(&request, Choose::Missing { reusable, hints: &hints }, rng)
+            .map_err(|refusal| Problem::of(&refusal))
     };
     // A value that another Service has requested in the meantime is left to that Service.
     let reusable_records = || {
@@ -111,20 +111,4 @@ fn is_for_another_port(record: &Record, pending: &Service) -> bool {
         Some(name) => spec.port_names.contains(name),
         None => spec.port_names.is_empty(),
     })
-}
-
-fn problem_of(error: PlanError) -> Problem {
-    let PlanError::Internal { message, cause } = error else {
-        return Problem { reason: Reason::AllocationFailed, message: error.to_string(), cause: None };
-    };
-    let reason = match cause {
-        FailureCause::Address(_, AddressError::Full) => Reason::ServiceCidrFull,
-        FailureCause::Port(PortError::Full) => Reason::PortRangeFull,
-        _ => Reason::AllocationFailed,
-    };
-    let cause = match cause {
-        FailureCause::Address(family, error) => format!("{family}: {error}"),
-        FailureCause::Port(error) => error.to_string(),
-    };
-    Problem { reason, message, cause: Some(cause) }
 }

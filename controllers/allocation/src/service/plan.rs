@@ -25,7 +25,8 @@ use k8s_openapi::api::core::v1::Service;
 use rand::Rng;
 use serde_json::json;
 use service_allocators::ServiceKey;
-use service_allocators::pools::{Allocated, Seconds, Value, values_of};
+use service_allocators::admission::{Admitted, Warning};
+use service_allocators::pools::{Allocated, Seconds, Value};
 use service_api::service::spec_of;
 
 use super::choose::{fill_in_values, inherited_addresses};
@@ -59,8 +60,8 @@ pub(super) struct Plan {
     /// Whether the Service is waiting for another Service to release the record of a value.
     pub(super) awaits_release: bool,
     pub(super) problems: BTreeSet<Problem>,
-    /// A warning for each reserved node port that was matched to a Service port only by the order of `spec.ports`.
-    pub(super) ambiguous_reservations: Vec<String>,
+    /// The warnings about the chosen values.
+    pub(super) warnings: Vec<Warning>,
     /// A warning that none of the Service's reserved node ports is tied to one of its ports.
     pub(super) unmatched_ties: Option<String>,
 }
@@ -129,21 +130,18 @@ impl Planner<'_> {
             self.plan.awaits_release = true;
             return None;
         }
-        let complete = match fill_in_values(self.cache, self.key, uid, pending, rejected, self.now, rng) {
-            Ok(complete) => complete,
-            Err(problem) => {
-                self.plan.problems.insert(problem);
-                return None;
-            }
-        };
-        let patched = CachedService::of(self.key, uid.clone(), &complete);
-        let chosen: Vec<Value> = patched.values().filter(|value| !self.service.has_value(*value)).collect();
-        self.plan.chosen = self.describe(&complete, &chosen, &[]);
+        let Admitted { service: complete, added, warnings, .. } =
+            match fill_in_values(self.cache, self.key, uid, pending, rejected, self.now, rng) {
+                Ok(admitted) => admitted,
+                Err(problem) => {
+                    self.plan.problems.insert(problem);
+                    return None;
+                }
+            };
+        self.plan.chosen = self.describe(&complete, &added, &[]);
         self.plan.patch = spec_patch(pending, &complete);
-        // The controller cannot tell a create from an update, and an update gets more warnings.
-        self.plan.ambiguous_reservations =
-            self.cache.policy(self.now).ambiguous_reservations(&complete, Some(pending), &values_of(pending));
-        Some(patched)
+        self.plan.warnings = warnings;
+        Some(CachedService::of(self.key, uid.clone(), &complete))
     }
 
     /// Plans the write, if any, that makes the record of a value match `desired`.
@@ -154,7 +152,9 @@ impl Planner<'_> {
                 self.reclaim_if_needed(record, desired);
             }
             Some(record) if is_about_to_be_released(self.cache, record) => self.plan.awaits_release = true,
-            Some(record) => _ = self.plan.problems.insert(Problem::already_allocated(record)),
+            Some(record) => {
+                self.plan.problems.insert(Problem::already_allocated(record, self.key.namespace()));
+            }
         }
     }
 

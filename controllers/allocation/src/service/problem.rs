@@ -4,6 +4,8 @@
 
 use std::net::IpAddr;
 
+use service_allocators::admission::Refusal;
+use service_allocators::{AddressError, FailureCause, PortError};
 use service_controller::controller::ControllerId;
 
 use crate::ledger::{Record, RecordKind};
@@ -54,6 +56,17 @@ impl Reason {
 }
 
 impl Problem {
+    pub(super) fn of(refusal: &Refusal) -> Self {
+        let cause = if let Refusal::NoFreeValue { cause, .. } = refusal { Some(cause) } else { None };
+        let reason = match (refusal, cause) {
+            (Refusal::PoolRequired(_), _) => Reason::PoolRequired,
+            (_, Some(FailureCause::Address(_, AddressError::Full))) => Reason::ServiceCidrFull,
+            (_, Some(FailureCause::Port(PortError::Full))) => Reason::PortRangeFull,
+            _ => Reason::AllocationFailed,
+        };
+        Self { reason, message: refusal.to_string(), cause: cause.map(|cause| format!("{cause:?}")) }
+    }
+
     /// The Service has a cluster IP that no ServiceCIDR contains.
     pub(super) fn out_of_range(address: IpAddr) -> Self {
         let message = format!(
@@ -62,15 +75,15 @@ impl Problem {
         Self { reason: Reason::ClusterIpOutOfRange, message, cause: None }
     }
 
-    /// The Service has a value whose record belongs to another object.
-    pub(super) fn already_allocated(record: &Record) -> Self {
+    /// A Service in `namespace` has a value whose record belongs to another object.
+    pub(super) fn already_allocated(record: &Record, namespace: &str) -> Self {
         let (reason, noun, kind) = match record.kind {
             RecordKind::Address => (Reason::ClusterIpAlreadyAllocated, "Cluster IP", "IPAddress"),
             RecordKind::Port => (Reason::PortAlreadyAllocated, "Port", "NodePort"),
         };
         let holder = record.parent.as_ref().map_or_else(
             || format!("an object other than a Service (see spec.parentRef of the {kind})"),
-            |holder| format!("Service {holder}"),
+            |holder| holder.seen_from(namespace).to_string(),
         );
         let message = format!("{noun} {} was assigned to {holder}; please recreate service", record.name);
         Self { reason, message, cause: None }

@@ -51,10 +51,10 @@ pub(super) fn restrict(
     let pools = cache.pool_state();
     let can_be_spared = |value: &Value| {
         let Some(pool) = pools.pool_of(*value) else { return true };
-        let usage = pools.usage_of(pool, cache.allocations()).and_then(|usage| usage.total(value.kind()));
+        let usage = pools.availability(pool, cache.allocations(), crate::writes::now()).remove(&value.kind());
         let lost =
             leaked.iter().filter(|lost| lost.kind() == value.kind() && pools.pool_of(**lost) == Some(pool));
-        change.is_apply && usage.is_some_and(|(_, free)| free > SPARE_VALUES + lost.count() as u64)
+        change.is_apply && usage.is_some_and(|usage| usage.total_free() > SPARE_VALUES + lost.count() as u64)
     };
     if decision.rejects() || !decision.exhausted.is_empty() || !decision.chosen.iter().all(can_be_spared) {
         return rejection(change);

@@ -13,8 +13,8 @@ pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {
     } else if !decision.reasons.is_empty() {
         outcome(stage, change, decision);
     } else {
-        let (namespace, service) = (change.key.namespace(), change.key.name());
-        tracing::debug!(webhook = ?stage, namespace, service, "admitted a Service");
+        let namespace = change.key.namespace();
+        tracing::debug!(webhook = ?stage, namespace, service = change.logged_key().name(), "admitted a Service");
     }
 }
 
@@ -24,7 +24,7 @@ fn chosen_values(stage: Stage, change: &Change, decision: &Decision) {
         tracing::info!(
             webhook = ?stage,
             namespace = change.key.namespace(),
-            service = change.key.name(),
+            service = change.logged_key().name(),
             servicepool = pool.as_deref(),
             objects = object_name(description.subject.value),
             rule = description.reason.rule(),
@@ -53,7 +53,7 @@ fn outcome(stage: Stage, change: &Change, decision: &Decision) {
     tracing::info!(
         webhook = ?stage,
         namespace = change.key.namespace(),
-        service = change.key.name(),
+        service = change.logged_key().name(),
         servicepool = list(|reason| reason.pool.clone()),
         objects = list(|reason| reason.value.map(object_name)),
         rule = list(|reason| Some(reason.rule.to_owned())),

@@ -24,7 +24,7 @@ use super::{Request, Stage, Webhook, duplicate, holders};
 use crate::ledger::version_of;
 
 /// The kinds of object that define which values a Service may not use. kube-apiserver does not know the NodePorts that users create.
-const KINDS_WITH_RULES: [&str; 3] = ["nodeportranges", "nodeports", "servicepools"];
+pub(super) const KINDS_WITH_RULES: [&str; 3] = ["nodeportranges", "nodeports", "servicepools"];
 
 /// Why a review gets no response. The API server then applies the `failurePolicy`.
 #[derive(Debug, thiserror::Error)]
@@ -151,7 +151,7 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Decision, ReviewError> {
         if stage == Stage::Mutate && !change.is_system {
-            self.wait_while_stale(&change.key, false, deadline).await?;
+            self.wait_while_stale(&change.logged_key(), false, deadline).await?;
         }
         let mut decision = self.decide(stage, change, deadline).await?;
         if !decision.rejects() {
@@ -166,7 +166,7 @@ impl Replica {
         if self.stale_kind(decision.is_unconfirmed).is_none() {
             return Ok(decision);
         }
-        self.wait_while_stale(&change.key, decision.is_unconfirmed, call_deadline(deadline)).await?;
+        self.wait_while_stale(&change.logged_key(), decision.is_unconfirmed, call_deadline(deadline)).await?;
         self.decide(stage, change, deadline).await
     }
 

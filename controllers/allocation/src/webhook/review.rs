@@ -64,6 +64,14 @@ pub(super) struct Change {
 }
 
 impl Change {
+    /// The Service as the log names it. If its name is yet to be generated, the prefix stands for it.
+    pub(super) fn logged_key(&self) -> ServiceKey {
+        match self.new.metadata.generate_name.as_deref() {
+            Some(prefix) if self.key.name().is_empty() => ServiceKey::new(self.key.namespace(), prefix),
+            _ => self.key.clone(),
+        }
+    }
+
     /// For an update, the resource version of the Service that it changes.
     pub(super) fn base(&self) -> Option<u64> {
         self.old.as_ref().map(|old| version_of(&old.metadata))

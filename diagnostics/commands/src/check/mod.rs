@@ -1,7 +1,7 @@
 //! `check`: reads a cluster or files, and prints the findings of `service_findings::check`.
 
 pub mod args;
-mod enforcer;
+
 mod kustomize;
 mod sarif;
 mod sources;
@@ -244,7 +244,7 @@ async fn add_cluster(
     } else {
         load::one_namespace(client, input, namespace).await?;
     }
-    enforcer::find(client, input).await?;
+    crate::installation::find_enforcer(client, input).await?;
     match input.snapshot().missing().find(|(kind, _)| *kind == Kind::Service) {
         Some((_, reason)) => Err(CheckError::Forbidden(reason.to_owned())),
         None => Ok(()),

@@ -11,7 +11,6 @@ use kube::Client;
 use service_client::keys::{MANAGED_BY, SERVICE_NAME, SLICE_MANAGER};
 use service_findings::explain::{Kind, Snapshot, Subject, pools, range};
 use service_findings::input::{Input, Object};
-use service_findings::installed;
 
 use crate::input::{DumpError, FetchError, Fetched, Item, Query, Summary, fetch, fetch_all, read_all};
 use crate::progress::Progress;
@@ -176,6 +175,7 @@ pub(crate) async fn from_server(client: &Client, subject: Subject) -> Result<Inp
 pub(crate) async fn whole_cluster(client: &Client, target: &mut dyn Target) -> Result<(), FetchError> {
     let mut loader = Loader::new(client, target);
     loader.load(&initial_requests(&Subject::All)).await?;
+    loader.load_installed_range().await;
     loader.load_node_events().await;
     loader.load_pools().await;
     loader.load_related(None).await
@@ -226,24 +226,6 @@ pub(crate) async fn context_of_manifests(
 pub(crate) fn pool_requests() -> [Query; pools::KINDS.len()] {
     pools::KINDS
         .map(|[group, version, _, resource]| Query::list(format!("/apis/{group}/{version}/{resource}")))
-}
-
-/// Passes the Deployments that show the installed node port range to `sink`. Few users may list them, and the range can be assumed, so a
-/// failed request is not an error.
-pub(crate) async fn installed_range(client: &Client, mut sink: impl FnMut(&[u8])) {
-    for (name, _) in installed::DEPLOYMENTS {
-        let query = Query::list("/apis/apps/v1/deployments")
-            .selected("fieldSelector", &format!("metadata.name={name}"));
-        let mut add = |item: Item<'_>| {
-            sink(item.json);
-            Ok(())
-        };
-        match fetch(client, &query, &mut add).await {
-            Ok(Fetched::Whole) => {}
-            Ok(Fetched::NotFound | Fetched::Refused(_)) => return,
-            Err(error) => return tracing::debug!(%error, "skipped an optional request"),
-        }
-    }
 }
 
 struct Loader<'a> {
@@ -304,7 +286,7 @@ impl<'a> Loader<'a> {
     }
 
     async fn load_installed_range(&mut self) {
-        installed_range(self.client, |json| self.target.input().add_installed_range(json)).await;
+        crate::installation::find_node_port_range(self.client, self.target.input().installed_range()).await;
     }
 
     /// Loads the Events that say which Nodes are silent.

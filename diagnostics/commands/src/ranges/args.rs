@@ -31,6 +31,11 @@ pub struct RangesArgs {
         value_delimiter = ','
     )]
     pub(crate) dump: Vec<PathBuf>,
+    /// Print the Services' cluster IPs, node ports and load balancer addresses as pools that reserve them, for `kubectl apply` in another
+    /// cluster. The output is always YAML. With --namespace, only that namespace is exported.
+    #[arg(long, env = "SCM_EXPORT", conflicts_with_all = ["if_cidr", "if_node_port_range"])]
+    pub(crate) export: bool,
+
     /// Show the effect of this cluster IP range: the Services to recreate, and overlaps with other networks.
     #[arg(long, env = "SCM_IF_CIDR", value_name = "CIDR[,CIDR]", value_delimiter = ',')]
     pub(crate) if_cidr: Vec<IpNet>,

@@ -11,7 +11,7 @@ use service_findings::explain::{Kind, pools::PoolObjects};
 use service_findings::input::misspelled_custom_kind;
 use service_findings::ranges::Input;
 
-use crate::explain::load::{installed_range, pool_requests};
+use crate::explain::load::pool_requests;
 use crate::input::{DumpError, FetchError, Fetched, Item, Query, fetch, fetch_all, read_all};
 use crate::progress::Progress;
 
@@ -60,7 +60,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
     // It is common that the CRD of a load balancer pool is missing or that the user may not list it, so neither case is reported.
     let outcomes = fetch_all(client, &pool_requests(), |item| add(&mut input, item)).await;
     input.notes.extend(outcomes.into_iter().filter_map(|fetched| Some(fetched.err()?.to_string())));
-    installed_range(client, |json| input.installed.add_deployment(json)).await;
+    crate::installation::find_node_port_range(client, &mut input.installed).await;
     Ok(input.finish(|_, kind| listed.contains(&kind)))
 }
 
@@ -74,7 +74,7 @@ fn add(input: &mut Input, item: Item<'_>) -> Result<(), serde_json::Error> {
             input.pools.add_node(item.json);
         }
         ("", "Namespace") => input.namespaces.push(from_slice(item.json)?),
-        ("apps", "Deployment") => input.installed.add_deployment(item.json),
+        ("apps", "Deployment") | (_, "ClusterRoleBinding") => input.installed.add(item.kind, item.json),
         ("networking.k8s.io", "ServiceCIDR") => objects.cidrs.push(from_slice(item.json)?),
         ("networking.k8s.io", "IPAddress") => {
             objects.addresses.get_or_insert_default().push(from_slice(item.json)?);
@@ -100,17 +100,19 @@ fn add(input: &mut Input, item: Item<'_>) -> Result<(), serde_json::Error> {
     Ok(())
 }
 
-/// Puts the Services that have no namespace into `namespace`, and keeps only the last copy of each object.
-pub(super) fn normalize(input: &mut Input, namespace: &str) {
-    let objects = &mut input.objects;
+/// Puts the Services that have no namespace into `namespace`, and keeps only the last copy of each object. Returns a note for
+/// each kind whose copies differ.
+pub(super) fn normalize(input: &mut Input, namespace: &str) -> Vec<String> {
+    let (objects, mut notes) = (&mut input.objects, Vec::new());
     for service in &mut objects.services {
         service.metadata.namespace.get_or_insert_with(|| namespace.to_owned());
     }
-    keep_last(&mut objects.services, &mut input.notes);
-    keep_last(&mut objects.nodes, &mut input.notes);
-    keep_last(&mut objects.cidrs, &mut input.notes);
-    keep_last(&mut objects.port_ranges, &mut input.notes);
-    keep_last(&mut objects.pools, &mut input.notes);
+    keep_last(&mut objects.services, &mut notes);
+    keep_last(&mut objects.nodes, &mut notes);
+    keep_last(&mut objects.cidrs, &mut notes);
+    keep_last(&mut objects.port_ranges, &mut notes);
+    keep_last(&mut objects.pools, &mut notes);
+    notes
 }
 
 fn keep_last<K: Resource<DynamicType = ()> + PartialEq>(objects: &mut Vec<K>, notes: &mut Vec<String>) {

@@ -5,7 +5,10 @@ mod load;
 mod text;
 
 use jiff::Timestamp;
+use service_allocators::export::{ExportError, export};
 use service_allocators::ranges::ReportOptions;
+use service_client::terminal::printable;
+use service_findings::ranges::Input;
 use service_findings::ranges::report::FullReport;
 
 use self::load::ListError;
@@ -27,6 +30,9 @@ pub enum RangesError {
     /// The API server cannot be used.
     #[error("{}", crate::cluster::with_next_step(.0))]
     Cluster(#[from] service_client::connect::ClusterError),
+    /// The values cannot be exported.
+    #[error(transparent)]
+    Export(#[from] ExportError),
     /// Standard output cannot be written.
     #[error("cannot write to standard output: {0}")]
     Output(std::io::Error),
@@ -39,8 +45,13 @@ pub async fn run(args: RangesArgs) -> Result<(), RangesError> {
     } else {
         load::from_files(&args.dump)?
     };
-    load::normalize(&mut input, args.namespace.as_deref().unwrap_or("default"));
+    let duplicates = load::normalize(&mut input, args.namespace.as_deref().unwrap_or("default"));
+    if args.export {
+        return print_export(&input, &duplicates, &args);
+    }
+    input.notes.extend(duplicates);
     let options = ReportOptions {
+        now: Timestamp::now().as_second(),
         node_ports: args.service_node_port_range.unwrap_or_else(|| input.find_node_port_range()),
         ephemeral: args.ephemeral_ports,
         if_cidrs: args.if_cidr,
@@ -48,7 +59,16 @@ pub async fn run(args: RangesArgs) -> Result<(), RangesError> {
         shown: args.show.get(),
         namespace: args.namespace,
     };
-    let report = FullReport::of(&input, &options, Timestamp::now().as_second());
+    let report = FullReport::of(&input, &options);
     let text = || text::render(&report, Paint::of(ColorMode::Never));
     to_stdout(&format_output(args.output, &report, text)).map_err(RangesError::Output)
+}
+
+fn print_export(input: &Input, notes: &[String], args: &RangesArgs) -> Result<(), RangesError> {
+    let exported =
+        export(&input.objects.services, &input.objects.pools, &input.pools.all(), args.namespace.as_deref())?;
+    for note in notes.iter().chain(&exported.notes) {
+        eprintln!("note: {}", printable(note));
+    }
+    to_stdout(&exported.yaml).map_err(RangesError::Output)
 }

@@ -2,9 +2,10 @@
 //!
 //! Each range has two bands. Automatic allocation uses the upper band first, which leaves the lower band for explicit requests.
 
+use service_allocators::RangeState;
+use service_allocators::pools::Kind;
 use service_allocators::pools::ReservedPort;
 use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview};
-use service_api::crds::Fill as PoolUsage;
 use service_findings::ranges::report::{Filling, FullReport};
 
 use crate::paint::{Paint, Row, Style};
@@ -23,7 +24,7 @@ fn table<const N: usize>(paint: Paint, head: [&str; N], rows: impl Iterator<Item
 }
 
 fn usage(band: BandUsage, is_use_known: bool) -> String {
-    let size = u128::from(band.used) + u128::from(band.free);
+    let size = band.size();
     if is_use_known { format!("{}/{size}", band.used) } else { format!("?/{size}") }
 }
 
@@ -38,7 +39,7 @@ fn tables(report: &FullReport, paint: Paint) -> String {
         [
             range.name.clone(),
             range.cidr.clone(),
-            if is_full { "Full".to_owned() } else { range.state.clone() },
+            if is_full { "Full".to_owned() } else { format!("{:?}", range.state) },
             usage(range.lower, knows_addresses),
             usage(range.upper, knows_addresses),
         ]
@@ -65,13 +66,11 @@ fn tables(report: &FullReport, paint: Paint) -> String {
             free,
         ]
     });
-    let balancers = report.load_balancer_pools.iter().map(|pool| {
-        let [v4, v6] = [&pool.v4, &pool.v6].map(|fill| {
-            let band = |fill: &PoolUsage| BandUsage {
-                used: fill.used.unsigned_abs(),
-                free: fill.free.unsigned_abs(),
-            };
-            fill.as_ref().map_or_else(|| "-".to_owned(), |fill| usage(band(fill), knows_services))
+    let balancers = report.load_balancer_pools.iter().filter(|pool| !pool.is_exported).map(|pool| {
+        let [v4, v6] = [Kind::V4, Kind::V6].map(|kind| {
+            pool.counts
+                .get(&kind)
+                .map_or_else(|| "-".to_owned(), |counts| usage(BandUsage::of(counts)[1], knows_services))
         });
         [
             pool.name.clone(),
@@ -103,11 +102,17 @@ fn tables(report: &FullReport, paint: Paint) -> String {
 fn sentences(full_report: &FullReport) -> Vec<String> {
     let (report, mut lines) = (&full_report.ranges, shortages(full_report));
     let cidrs = report.service_cidrs.iter().map(|range| {
-        ("ServiceCIDR", &range.name, &range.cidr, &range.clashes, &range.blockers, range.state == "Deleting")
+        (
+            "ServiceCIDR",
+            &range.name,
+            &range.cidr,
+            &range.clashes,
+            &range.blockers,
+            range.state == RangeState::Deleting,
+        )
     });
     let ports = report.node_port_ranges.iter().map(|range| {
-        let is_deleting = full_report.deleting_port_ranges.contains(&range.name);
-        ("NodePortRange", &range.name, &range.ports, &range.clashes, &range.blockers, is_deleting)
+        ("NodePortRange", &range.name, &range.ports, &range.clashes, &range.blockers, range.is_deleting)
     });
     for (kind, name, range, clashes, blockers, is_deleting) in cidrs.chain(ports) {
         lines.extend(clashes.iter().map(|clash| format!("{kind} {name} ({range}) {clash}.")));
@@ -117,6 +122,21 @@ fn sentences(full_report: &FullReport) -> Vec<String> {
                 ListDisplay(blockers)
             ));
         }
+    }
+    for range in &report.service_cidrs {
+        lines.extend(
+            range
+                .fault
+                .iter()
+                .map(|fault| format!("ServiceCIDR {} ({}) is not usable: {fault}.", range.name, range.cidr)),
+        );
+    }
+    let missed = report.pools.iter().flat_map(|pool| &pool.missed_reservations);
+    let missed =
+        missed.chain(full_report.load_balancer_pools.iter().flat_map(|pool| &pool.missed_reservations));
+    lines.extend(missed.clone().take(full_report.shown).map(|missed| format!("{missed}.")));
+    if let hidden @ 1.. = missed.count().saturating_sub(full_report.shown) {
+        lines.push(format!("Missed reservations not shown: {hidden}; raise --show to list them."));
     }
     for pool in &report.pools {
         lines.extend(
@@ -159,18 +179,8 @@ fn shortages(report: &FullReport) -> Vec<String> {
             .describe_users()
             .map_or_else(|| usage.message.clone(), |users| format!("{} {users}", usage.message))
     };
-    let mut lines: Vec<String> = report.filling.iter().map(with_users).collect();
-    for pool in &report.load_balancer_pools {
-        for (family, fill) in [("IPv4", &pool.v4), ("IPv6", &pool.v6)] {
-            if let Some(PoolUsage { used: used @ 1.., free: 0, .. }) = fill {
-                lines.push(format!(
-                    "{} {} is full: {used} of {used} {family} addresses are assigned.",
-                    pool.kind, pool.name
-                ));
-            }
-        }
-    }
-    lines
+    let of_balancers = report.load_balancer_pools.iter().flat_map(|pool| pool.shortages.iter().cloned());
+    report.filling.iter().map(with_users).chain(of_balancers).collect()
 }
 
 /// Adds a period, unless the text ends with a question.

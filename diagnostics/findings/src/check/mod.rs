@@ -304,11 +304,20 @@ impl CheckReport {
                 self.add(snapshot, scope, &id, vec![finding]);
             }
         }
+        for (id, namespace, finding) in
+            service_pools::blocked_reservations(lookup, scope.namespace.as_deref())
+        {
+            let is_in_scope = scope.namespace.as_ref().is_none_or(|own| *own == namespace)
+                || snapshot.related.is_from_file(&id);
+            if scope.selector.is_none() && is_in_scope {
+                self.add(snapshot, scope, &id, vec![finding]);
+            }
+        }
         // Full ranges and pools are not reported for an input that has only manifests. Filling a pool exactly is not a fault, and a Service
         // that does not fit is already reported as rejected.
         let has_stored_services = snapshot.services.values().any(|service| service.metadata.uid.is_some());
         if is_cluster_wide && scope.selector.is_none() && has_stored_services {
-            for usage in &lookup.capacity().usage {
+            for usage in &lookup.origins.usage() {
                 let id = ObjectId::new(usage.kind, "", &usage.name);
                 self.add(snapshot, scope, &id, usage.finding().into_iter().collect());
             }

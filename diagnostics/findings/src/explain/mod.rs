@@ -12,6 +12,7 @@
 //! `report` and `reason` define the schema of explanations, and `snapshot` holds the object fields that explanations need. The decisions
 //! come from the controllers' own code: `crate::verdict` determines whether a pod is an endpoint, and the plans determine the writes.
 
+pub(crate) mod admission;
 pub mod capacity;
 pub(crate) mod claims;
 pub(crate) mod code;
@@ -27,7 +28,7 @@ pub(crate) mod nodes;
 pub(crate) mod operators;
 pub(crate) mod origin;
 mod others;
-pub(crate) mod pending;
+
 pub(crate) mod planned;
 mod pods;
 mod policies;
@@ -38,7 +39,7 @@ pub mod range;
 pub mod reason;
 pub(crate) mod related;
 pub mod report;
-mod required_pool;
+
 mod service;
 mod severity;
 pub mod snapshot;
@@ -55,7 +56,7 @@ pub use kind::Kind;
 pub use others::{pod, slice};
 pub use range::range;
 pub use reason::Reason;
-pub use related::Enforcer;
+
 pub(crate) use service::diagnose;
 pub use service::{service, services};
 pub use snapshot::{Snapshot, Subject};

@@ -9,25 +9,24 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::load_balancer::ingress;
 use service_allocators::pools::{Band, Origin as Placement, Policy, Pools, Scope, Value};
-use service_allocators::{Allocations, NodePortRange, ServicePrefix};
+use service_allocators::{AllocationTracker, Allocations, NodePortRange, ServicePrefix};
 use service_api::crds::{Role, nodeport};
 use service_api::service::{cluster_ips, ports, spec_of};
 
-use super::capacity::empty_ranges;
 use super::claims;
 use super::kind::Kind;
-use super::report::{AddressSummary, LedgerSummary, Origin, PortSummary};
+use super::report::{AddressSummary, LedgerSummary, Origin, Parent, PortSummary};
 use super::snapshot::Snapshot;
+use crate::installed::{ServerRange, Source};
 
-/// The ranges and pools of a cluster, read once.
+/// The ranges, pools and allocated values of a cluster, read once.
 pub(crate) struct Origins<'a> {
-    snapshot: &'a Snapshot,
+    pub(super) snapshot: &'a Snapshot,
     pub(crate) pools: Pools,
-    /// The ranges, with nothing allocated.
     pub(crate) ledger: Allocations,
     /// The name of the first ServiceCIDR that has each CIDR.
     cidr_names: BTreeMap<ServicePrefix, &'a str>,
-    server_range: Option<NodePortRange>,
+    pub(super) server_range: ServerRange,
 }
 
 /// Where an address or a node port lies among the ranges.
@@ -45,19 +44,18 @@ impl<'a> Origins<'a> {
             let nets = cidr.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default();
             nets.iter().filter_map(move |net| Some((net.parse().ok()?, name)))
         });
-        Self {
-            snapshot,
-            cidr_names: cidrs.collect(),
-            pools: Pools::new(&snapshot.pools),
-            ledger: empty_ranges(&snapshot.cidrs, snapshot.port_ledger()),
-            server_range: snapshot.server_port_range(),
-        }
+        let server_range = snapshot.server_range();
+        let AllocationTracker { pools, ledger, .. } = snapshot.tracker(&server_range);
+        Self { snapshot, cidr_names: cidrs.collect(), pools, ledger, server_range }
+    }
+
+    pub(crate) fn policy(&self) -> Policy<'_> {
+        Policy { pools: &self.pools, ledger: &self.ledger, now: self.snapshot.now }
     }
 
     /// Whether the ranges are known well enough to report a value that is outside all of them.
     pub(super) fn knows_ranges(&self) -> bool {
-        self.snapshot.knows_all_cidrs()
-            && (self.snapshot.is_from_server || !self.snapshot.assumes_port_range())
+        self.snapshot.knows_all_cidrs() && (self.snapshot.is_from_server || !self.server_range.is_guess())
     }
 
     /// The ServiceCIDR that contains an address. If several contain it, the CIDR that `placement` names is preferred, and then the smallest
@@ -70,8 +68,25 @@ impl<'a> Origins<'a> {
             .min_by_key(|(_, prefix)| (!matches_placement(*prefix), prefix.size()))
     }
 
-    /// Where an address comes from. `owner` is the Service that has the address.
-    pub(crate) fn of_address(&self, ip: IpAddr, owner: Option<&Service>) -> Origin {
+    /// Where a value comes from, and the object that records it. `owner` is the Service that has the value.
+    pub(crate) fn of(&self, value: Value, owner: Option<&Service>) -> Origin {
+        let ledger = match value {
+            Value::Address(ip) => self.address_record(ip),
+            Value::Port(port) => self.port_record(port, owner),
+        };
+        let place = self.place(value, owner);
+        Origin { message: place.message + &self.describe_record(ledger.as_ref(), value), ledger, ..place }
+    }
+
+    /// Like [`Self::of`], without the record.
+    pub(crate) fn place(&self, value: Value, owner: Option<&Service>) -> Origin {
+        match value {
+            Value::Address(ip) => self.place_address(ip, owner),
+            Value::Port(port) => self.place_port(port, owner),
+        }
+    }
+
+    fn place_address(&self, ip: IpAddr, owner: Option<&Service>) -> Origin {
         let placement = Placement::in_ranges(&self.ledger, Value::Address(ip));
         let cidr = self.service_cidr(ip, placement.as_ref());
         let location = match (cidr, placement) {
@@ -85,7 +100,7 @@ impl<'a> Origins<'a> {
             (None, _) => Location::Outside("not in any ServiceCIDR".to_owned()),
         };
         let (range, span) = cidr.map(|(name, prefix)| (name.to_owned(), prefix.to_string())).unzip();
-        Origin { range, span, ..self.describe(Value::Address(ip), owner, &location, self.address_record(ip)) }
+        Origin { range, span, ..self.describe(Value::Address(ip), owner, &location) }
     }
 
     /// The range that contains a port, with the range's role. An Excluded range takes precedence, followed by the range that `placement`
@@ -95,11 +110,13 @@ impl<'a> Origins<'a> {
         port: u16,
         placement: Option<&Placement>,
     ) -> Option<(&'a str, NodePortRange, Role)> {
-        let server_range = self.server_range.map(|range| ("", range, Role::Dynamic));
+        let server_range = (self.server_range.source != Source::Object).then_some((
+            "",
+            self.server_range.ports,
+            Role::Dynamic,
+        ));
         let named = self.snapshot.port_ranges.iter().filter_map(|object| {
-            let to_port = |number: i32| u16::try_from(number).ok();
-            let range =
-                NodePortRange::new(to_port(object.spec.first_port)?, to_port(object.spec.last_port)?)?;
+            let range = NodePortRange::of_object(object)?;
             Some((object.metadata.name.as_deref().unwrap_or_default(), range, object.spec.role))
         });
         let matches_placement = |range: NodePortRange| {
@@ -114,12 +131,11 @@ impl<'a> Origins<'a> {
     /// Whether the API server's node port range is a guess that was widened beyond the default, because ports outside the default are in
     /// use. The real limits and bands of the range are then unknown.
     pub(super) fn is_port_range_widened(&self) -> bool {
-        self.snapshot.assumes_port_range() && self.server_range != Some(NodePortRange::default())
+        self.server_range.source == Source::Default && self.server_range.ports != NodePortRange::default()
     }
 
-    /// Where a node port comes from. `owner` is the Service that has the port.
-    pub(crate) fn of_port(&self, port: u16, owner: Option<&Service>) -> Origin {
-        let (is_assumed, default) = (self.snapshot.assumes_port_range(), NodePortRange::default());
+    fn place_port(&self, port: u16, owner: Option<&Service>) -> Origin {
+        let (is_assumed, default) = (self.server_range.source == Source::Default, NodePortRange::default());
         let placement = Placement::in_ranges(&self.ledger, Value::Port(port));
         let found = self
             .port_range(port, placement.as_ref())
@@ -137,6 +153,11 @@ impl<'a> Origins<'a> {
             (Some((name, ..)), Some(placement)) => {
                 Location::InRange(placement, format!("NodePortRange {name}"))
             }
+            (Some((name, range, _)), None)
+                if self.ledger.ports.deleting_ranges().any(|(other, ..)| other == name) =>
+            {
+                Location::Outside(format!("in {range} (NodePortRange {name})"))
+            }
             (Some((name, range, _)), None) => Location::Outside(format!(
                 "in {range} (NodePortRange {name}), but outside the API server's range"
             )),
@@ -146,15 +167,14 @@ impl<'a> Origins<'a> {
             (None, _) if is_assumed => {
                 Location::Outside(format!("not in any node port range, assuming the default {default}"))
             }
+            (None, _) if self.server_range.is_guess() => {
+                Location::Outside(format!("not in any node port range, assuming {}", self.server_range.ports))
+            }
             (None, _) => Location::Outside("not in any node port range".to_owned()),
         };
         let (range, span) = found.map(|(name, range, _)| (name.to_owned(), range.to_string())).unzip();
         let range = range.filter(|name| !name.is_empty());
-        Origin {
-            range,
-            span,
-            ..self.describe(Value::Port(port), owner, &location, self.port_record(port, owner))
-        }
+        Origin { range, span, ..self.describe(Value::Port(port), owner, &location) }
     }
 
     /// Returns the pool and the band within the pool, if the value comes from a pool. If the pool does not select `owner`, that Service got
@@ -164,19 +184,12 @@ impl<'a> Origins<'a> {
         let labels =
             owner.and_then(|owner| self.snapshot.labels_for_pools(owner.metadata.namespace.as_deref()?));
         let Some((owner, labels)) = owner.zip(labels) else { return Some(placement) };
-        let policy = Policy { pools: &self.pools, ledger: &self.ledger, now: self.snapshot.now };
-        let allocated = policy.describe(owner, &labels, &[value], &[]).pop()?;
+        let allocated = self.policy().describe(owner, &labels, &[value], &[]).pop()?;
         allocated.origin.filter(|placement| matches!(placement.scope, Scope::Pool(_)))
     }
 
     /// Builds the band, the pool and the message, in the same wording as the allocators' logs.
-    fn describe(
-        &self,
-        value: Value,
-        owner: Option<&Service>,
-        location: &Location,
-        ledger: Option<LedgerSummary>,
-    ) -> Origin {
+    fn describe(&self, value: Value, owner: Option<&Service>, location: &Location) -> Origin {
         let pool = self.pools.pool_of(value).map(ToOwned::to_owned);
         let in_pool = self.in_pool(value, owner);
         let part_of = pool.as_ref().map_or_default(|pool| format!(", part of ServicePool {pool}"));
@@ -194,9 +207,7 @@ impl<'a> Origins<'a> {
         let reservation = owner
             .and(self.pools.describe_reservation(value, self.snapshot.now))
             .map(|reservation| format!("; {reservation}"));
-        let message =
-            position_text + &reservation.unwrap_or_default() + &self.describe_record(ledger.as_ref(), value);
-        Origin { band, pool, ledger, message, ..Origin::default() }
+        Origin { band, pool, message: position_text + &reservation.unwrap_or_default(), ..Origin::default() }
     }
 
     pub(crate) fn address_record(&self, ip: IpAddr) -> Option<LedgerSummary> {
@@ -206,7 +217,11 @@ impl<'a> Origins<'a> {
         Some(LedgerSummary {
             kind: Kind::IpAddress.name(),
             name: object.metadata.name.clone().unwrap_or_default(),
-            holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
+            holder: Parent {
+                resource: parent.resource.clone(),
+                namespace: key.0.clone(),
+                name: key.1.clone(),
+            },
             created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
             agrees: self
                 .snapshot
@@ -232,7 +247,11 @@ impl<'a> Origins<'a> {
         Some(LedgerSummary {
             kind: Kind::NodePort.name(),
             name: name.clone(),
-            holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
+            holder: Parent {
+                resource: parent.resource.clone(),
+                namespace: key.0.clone(),
+                name: key.1.clone(),
+            },
             created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
             agrees: self
                 .snapshot
@@ -269,7 +288,7 @@ impl<'a> Origins<'a> {
         };
         let cluster = cluster_ips(spec).iter().filter_map(|text| {
             let ip: IpAddr = text.parse().ok()?;
-            Some(describe(text, "ClusterIP", self.of_address(ip, Some(service))))
+            Some(describe(text, "ClusterIP", self.of(Value::Address(ip), Some(service))))
         });
         let unallocated = |message: &str| Origin { message: message.to_owned(), ..Origin::default() };
         let external = spec.external_ips.iter().flatten();
@@ -296,7 +315,7 @@ impl<'a> Origins<'a> {
                 k8s_openapi::apimachinery::pkg::util::intstr::IntOrString::String(name) => name.clone(),
             }),
             node_port: port.node_port.filter(|number| *number != 0),
-            origin: node_port(port.node_port).map(|number| self.of_port(number, Some(service))),
+            origin: node_port(port.node_port).map(|number| self.of(Value::Port(number), Some(service))),
         });
         let health = node_port(spec.health_check_node_port).map(|number| PortSummary {
             name: "healthCheckNodePort".to_owned(),
@@ -304,7 +323,7 @@ impl<'a> Origins<'a> {
             protocol: "TCP".to_owned(),
             target_port: None,
             node_port: Some(i32::from(number)),
-            origin: Some(self.of_port(number, Some(service))),
+            origin: Some(self.of(Value::Port(number), Some(service))),
         });
         service_ports.chain(health).collect()
     }

@@ -10,6 +10,7 @@ use serde_json::{Error, Value, json};
 use service_allocators::load_balancer::{
     Exclusion, LoadBalancers, Pool, ingress, is_load_balancer, is_served,
 };
+use service_allocators::pools::{Availability, Kind as ValueKind, Level};
 use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
 use service_api::crds::{self, Fill, LoadBalancerPool};
 
@@ -54,12 +55,24 @@ pub struct PoolReport {
     /// The usage of the pool's IPv6 addresses, if it has any.
     pub v6: Option<Fill>,
     /// How many addresses are unused, but reserved for a Service.
-    pub reserved: usize,
+    pub reserved: u64,
     /// How many addresses are unused and not reserved, but are still cooling down after their release.
     #[serde(rename = "coolingDown")]
-    pub cooling_down: usize,
+    pub cooling_down: u64,
     /// The faults that make a part of the pool unusable.
     pub faults: Vec<String>,
+    /// A message for each reservation whose Service has another address.
+    #[serde(rename = "missedReservations")]
+    pub missed_reservations: Vec<String>,
+    /// Whether only its reservations apply.
+    #[serde(skip)]
+    pub is_exported: bool,
+    /// A message for each IP family that is filling or full.
+    #[serde(skip)]
+    pub shortages: Vec<String>,
+    /// The counts of each kind of address that the pool has.
+    #[serde(skip)]
+    pub counts: BTreeMap<ValueKind, Availability>,
 }
 
 impl PoolObjects {
@@ -99,6 +112,12 @@ impl PoolObjects {
         self.load_balancer_pools.is_empty() && self.metallb.is_empty()
     }
 
+    /// The pools, in order of precedence.
+    #[must_use]
+    pub fn all(&self) -> Vec<Pool> {
+        Pool::all(self.load_balancer_pools.values(), self.metallb.values(), self.advertisements.values())
+    }
+
     /// Builds an allocator for the pools. The addresses in the status of `services` are marked as assigned.
     pub(crate) fn allocator<'a>(
         &self,
@@ -110,13 +129,14 @@ impl PoolObjects {
         if self.is_empty() {
             return allocator;
         }
-        let pools =
-            Pool::all(self.load_balancer_pools.values(), self.metallb.values(), self.advertisements.values());
-        allocator.set_pools(pools, self.exclusions(cidrs), now);
+        allocator.set_pools(self.all(), self.exclusions(cidrs), now);
         for service in services {
             let assigned: Vec<_> =
                 ingress(service).iter().filter_map(|entry| entry.ip.as_ref()?.parse().ok()).collect();
             allocator.set_service(service, &assigned, now);
+        }
+        for object in self.load_balancer_pools.values() {
+            allocator.restore_unlisted(object, now);
         }
         allocator
     }
@@ -162,18 +182,27 @@ impl PoolObjects {
             let assignment = allocator.plan(service, &[], &namespace, now);
             allocator.set_service(service, &assignment.addresses, now);
         }
-        let reports = allocator.pools().map(|pool| {
+        let reports = allocator.pools().chain(allocator.exported()).map(|pool| {
             let usage = allocator.usage(pool.kind, &pool.name, now).unwrap_or_default();
-            let (v4, v6) = (usage.withheld_v4, usage.withheld_v6);
-            let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+            let withheld = || usage.families.values().map(|(counts, _)| counts.withheld);
+            let filling = usage
+                .families
+                .iter()
+                .filter(|(_, (counts, _))| counts.usable > 0 && counts.level(Level::Normal) != Level::Normal);
             PoolReport {
                 kind: format!("{:?}", pool.kind),
                 name: pool.name.clone(),
                 addresses: pool.ranges.iter().map(ToString::to_string).collect(),
-                v4: usage.v4,
-                v6: usage.v6,
-                reserved: count(v4.reserved + v6.reserved),
-                cooling_down: count(v4.cooling + v6.cooling),
+                v4: usage.fill(ValueKind::V4),
+                v6: usage.fill(ValueKind::V6),
+                reserved: withheld().map(|withheld| withheld.reserved).sum(),
+                cooling_down: withheld().map(|withheld| withheld.cooling).sum(),
+                shortages: filling
+                    .map(|(kind, (counts, causes))| counts.describe(&pool.to_string(), *kind, causes))
+                    .collect(),
+                counts: usage.families.iter().map(|(kind, (counts, _))| (*kind, *counts)).collect(),
+                is_exported: pool.is_exported,
+                missed_reservations: usage.missed_reservations,
                 faults: usage.faults.into_iter().map(|fault| fault.message).collect(),
             }
         });

@@ -44,8 +44,8 @@ pub(super) fn names(snapshot: &Snapshot, kind: Kind) -> Vec<String> {
     if kind == Kind::ServicePool {
         snapshot.pools.iter().filter_map(|pool| pool.metadata.name.clone()).collect()
     } else {
-        let ports = snapshot.port_ledger();
- ports.named_ranges().chain(ports.deleting_ranges()).map(|(name, ..)| name.to_owned()).collect()
+        let ports = snapshot.tracker(&snapshot.server_range()).ledger.ports;
+        ports.named_ranges().chain(ports.deleting_ranges()).map(|(name, ..)| name.to_owned()).collect()
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) fn names(snapshot: &Snapshot, kind: Kind) -> Vec<String> {
 pub fn range(snapshot: &Snapshot, kind: Kind, name: &str, settings: &Settings) -> Option<RangeExplanation> {
     let name = names(snapshot, kind).into_iter().find(|candidate| candidate == name)?;
     let lookup = Lookup::new(snapshot, settings.now, false);
-    let mut usage = lookup.capacity().usage.clone();
+    let mut usage = lookup.origins.usage();
     usage.retain(|usage| usage.kind == kind.name() && usage.name == name && snapshot.knows(Kind::Service));
 
     let faults = service_pools::check(&lookup)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashSet};
 use k8s_openapi::api::networking::v1::NetworkPolicyPort;
 use service_allocators::NodePortRange;
+use service_allocators::admission::Enforcer;
 use service_allocators::pools::Value;
 use service_api::labels::Selector;
 use service_client::objects::IntOrText;
@@ -174,7 +175,7 @@ pub(crate) struct Related {
     /// The annotations `require-pool`, by the name of their Namespace.
     pub(crate) required_pools: BTreeMap<String, NamespaceRequirement>,
     /// What enforces that annotation, if that is known.
-    pub(crate) enforcer: Option<Enforcer>,
+    pub(crate) enforcer: Enforcer,
     pub(crate) operators: Operators,
     pub(crate) pools: PoolObjects,
     /// The objects in `pools`, by `Kind name`.
@@ -288,20 +289,6 @@ impl Related {
 /// Whether `selector` matches `labels`.
 pub(crate) fn selects(selector: &Selector, labels: &Labels) -> bool {
     selector.requirements.iter().all(|term| term.holds(labels.get(&term.key).map(|value| &**value)))
-}
-
-/// What enforces the annotation `require-pool` in a cluster.
-#[derive(Debug)]
-pub enum Enforcer {
-    /// The cluster has no webhook, or one that is too old.
-    Nothing,
-    /// The lab enforces it itself.
-    Lab,
-    /// The webhook, which exempts its own namespace.
-    Webhook {
-        /// That namespace.
-        namespace: String,
-    },
 }
 
 /// The annotation `require-pool` of a Namespace.

@@ -9,13 +9,13 @@ use k8s_openapi::api::core::v1::Service;
 use service_allocation::ledger::Record;
 use service_allocation::servicecidr::plan::{self, GRACE, Hold, Range};
 use service_allocators::load_balancer::ingress;
-use service_allocators::pools::{Pools, Value};
+use service_allocators::pools::Unavailable;
+use service_allocators::pools::Value;
 use service_allocators::ranges::{self, Objects, ReportOptions};
 use service_allocators::{NodePortRange, ServiceKey};
-use service_api::crds::Role;
 use service_api::service::{ports, spec_of};
 
-use super::capacity::{Capacity, Usage};
+use super::capacity::Usage;
 use super::findings::balancers::Balancers;
 use super::kind::Kind;
 use super::origin::Origins;
@@ -51,7 +51,7 @@ fn essential_backend(service: &str) -> Option<&'static str> {
 #[must_use]
 pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     let origins = Origins::new(snapshot);
-    let mut origin = origins.of_address(ip, owner(snapshot, Value::Address(ip)));
+    let mut origin = origins.of(Value::Address(ip), owner(snapshot, Value::Address(ip)));
     let services_with = |uses_address: fn(&Service, IpAddr) -> bool| {
         let all = snapshot.services.iter().filter(move |(_, service)| uses_address(service, ip));
         all.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect::<Vec<_>>()
@@ -60,6 +60,11 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     let pods = snapshot.pods_with(ip);
     let (state, message, how_to_free) = address_state(snapshot, &origin, &holders);
     let usable = origin.band.is_some();
+    let why = if snapshot.knows(Kind::ServiceCidr) {
+        origins.policy().why_unavailable(Value::Address(ip))
+    } else {
+        origins.pools.why_withheld(Value::Address(ip), snapshot.now)
+    };
     let mut unknown = unknown(snapshot, "", &ip.to_string());
     let is_unused = state == AllocationState::Free && pods.is_empty() && snapshot.knows(Kind::Service);
     let mut verdict = match state {
@@ -81,26 +86,17 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
             (AllocationState::Unavailable, description, "It is not for use as a cluster IP.".to_owned())
         }
-        AllocationState::Free
-            if (usable || !snapshot.knows(Kind::ServiceCidr))
-                && let Some(verdict) = pool_restriction(snapshot, &origins, &origin, Value::Address(ip)) =>
-        {
-            verdict
+        AllocationState::Free if let Some(why) = &why => {
+            unavailable(why, &origin, "Choose another address. `ranges` lists the ServiceCIDRs.")
         }
         AllocationState::Free if !snapshot.knows(Kind::ServiceCidr) => {
             inconclusive(snapshot, Kind::ServiceCidr)
         }
-        AllocationState::Free if !usable => {
-            let advice = "Choose another address. `ranges` lists the ServiceCIDRs.";
-            (
-                AllocationState::Unavailable,
-                format!("cannot be allocated: {}", origin.message),
-                advice.to_owned(),
-            )
-        }
-        AllocationState::Free => {
-            (state, message, "This address is free. Request it with spec.clusterIP.".to_owned())
-        }
+        AllocationState::Free => (
+            state,
+            message,
+            how_to_request(snapshot, &origin, "This address is free. Request it with spec.clusterIP."),
+        ),
         _ => (state, message, how_to_free),
     };
     if is_unused
@@ -149,42 +145,40 @@ fn other_use(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
     Some(format!("an external address of Service {namespace}/{name}"))
 }
 
-/// The allocation state, message and advice for an unused address or port that a ServicePool withholds from some Services.
-fn pool_restriction(
-    snapshot: &Snapshot,
-    origins: &Origins<'_>,
-    origin: &Origin,
-    value: Value,
-) -> Option<(AllocationState, String, String)> {
-    let unavailable = |why: String, owner: Option<&ServiceKey>, remedy: &str| {
-        let advice = owner.map_or_else(|| "No Service".to_owned(), |owner| format!("Only Service {owner}"));
-        Some((
-            AllocationState::Unavailable,
-            format!("{why}; {}", origin.message),
-            format!("{advice} can request it now.{remedy}"),
-        ))
+/// The verdict for an unused value that is not free. `remedy` is the advice if the value is in no usable range.
+fn unavailable(why: &Unavailable, origin: &Origin, remedy: &str) -> (AllocationState, String, String) {
+    let only = |owner: Option<&ServiceKey>| {
+        owner.map_or_else(|| "No Service".to_owned(), |owner| format!("Only Service {owner}"))
+            + " can request it now."
     };
-    let pools = Pools::restored(&snapshot.pools, &origins.ledger);
-    if let Some((owner, _)) = pools.reservation_of(value, snapshot.now) {
-        return unavailable(pools.describe_reservation(value, snapshot.now)?, Some(owner), "");
+    let advice = match why {
+        Unavailable::Reserved { owner, .. } => only(Some(owner)),
+        Unavailable::Cooling { owner, keeper, .. } => {
+            format!("{} To free it sooner, shorten the coolDownSeconds of {keeper}.", only(owner.as_ref()))
+        }
+        Unavailable::MaybeCooling(_) => "Only a request shows whether it is free.".to_owned(),
+        Unavailable::Confined(pool) => format!("To use it, add it to ServicePool {pool}, or allow fallback."),
+        Unavailable::NotReady | Unavailable::OutOfRange | Unavailable::Excluded(_) => remedy.to_owned(),
+    };
+    let message = match why {
+        Unavailable::OutOfRange => format!("cannot be allocated: {}", origin.message),
+        Unavailable::NotReady => format!("cannot be allocated: {why}; {}", origin.message),
+        Unavailable::Excluded(_) => format!("cannot be assigned: {why}"),
+        _ => format!("{why}; {}", origin.message),
+    };
+    (AllocationState::Unavailable, message, advice)
+}
+
+/// The advice for a free value, which is `usual` unless the value is in an exclusive pool.
+fn how_to_request(snapshot: &Snapshot, origin: &Origin, usual: &str) -> String {
+    let is_exclusive =
+        || snapshot.pools.iter().any(|pool| pool.metadata.name == origin.pool && pool.spec.exclusive);
+    match &origin.pool {
+        Some(name) if is_exclusive() => {
+            format!("ServicePool {name} is exclusive, so only the Services that it selects can request it.")
+        }
+        _ => usual.to_owned(),
     }
-    if let Some((seconds_left, owner)) = pools.cool_down_of(value, snapshot.now) {
-        let keeper = pools.keeper_of(value)?;
-        let remedy = format!(" To free it sooner, shorten the coolDownSeconds of {keeper}.");
-        return unavailable(
-            format!("cooling down for another {seconds_left} s because of {keeper}"),
-            owner,
-            &remedy,
-        );
-    }
-    let pool =
-        snapshot.pools.iter().find(|pool| origin.pool.is_some() && pool.metadata.name == origin.pool)?;
-    let name = origin.pool.as_deref().filter(|_| pool.spec.exclusive)?;
-    Some((
-        AllocationState::Free,
-        format!("not used by any Service; {}", origin.message),
-        format!("ServicePool {name} is exclusive, so only the Services that it selects can request it."),
-    ))
 }
 
 /// Returns the origin and the verdict for an address from a load balancer pool.
@@ -200,8 +194,8 @@ fn load_balancer_pool_verdict(
         .collect();
     let Some((_, holder)) = holders.first() else {
         let origin = format!("in {}", balancers.pool_of(ip)?);
-        let verdict = match balancers.why_unassignable(ip) {
-            Some(why) => (AllocationState::Unavailable, format!("cannot be assigned: {why}"), "Choose another address.".to_owned()),
+        let verdict = match balancers.allocator.why_unavailable(ip, snapshot.now) {
+            Some(why) => unavailable(&why, &Origin { message: origin.clone(), ..Origin::default() }, "Choose another address."),
             None => (
                 AllocationState::Free,
                 format!("not used by any Service; {origin}"),
@@ -257,6 +251,7 @@ fn allocation_state(
         None => advice_for(service),
     };
     let recorded = origin.ledger.as_ref();
+    let place = if origin.message.is_empty() { String::new() } else { format!("; {}", origin.message) };
     let stored = recorded.and_then(|summary| stored_record(snapshot, summary));
     let is_set_aside = stored.as_ref().is_some_and(|record| record.parent.is_none());
     // The audit leaves the objects that users create alone.
@@ -265,30 +260,23 @@ fn allocation_state(
     match (holders, recorded) {
         ([], Some(record)) if is_set_aside => (
             AllocationState::Held,
-            format!("set aside for an object that is not a Service; {}", origin.message),
+            format!("set aside for an object that is not a Service{place}"),
             format!("If {} no longer needs it, delete {object} {}.", record.holder, record.name),
         ),
-        ([], None) => {
-            (AllocationState::Free, format!("not used by any Service; {}", origin.message), String::new())
-        }
+        ([], None) => (AllocationState::Free, format!("not used by any Service{place}"), String::new()),
         ([], Some(record)) if !snapshot.knows(Kind::Service) => (
             AllocationState::Held,
             format!("allocated to {} according to {object} {}", record.holder, record.name),
-            advice_for(record.holder.trim_start_matches("services/")),
+            advice_for(&record.holder.service().unwrap_or_else(|| record.holder.to_string())),
         ),
         ([], Some(record)) => (
             AllocationState::Orphaned,
-            format!(
-                "{object} {} assigns it to {}, which does not use it; {}",
-                record.name, record.holder, origin.message
-            ),
+            format!("{object} {} assigns it to {}, which does not use it{place}", record.name, record.holder),
             format!("To free it, delete {object} {}{repair}.", record.name),
         ),
-        ([holder], Some(record)) if record.holder == format!("services/{holder}") => (
-            AllocationState::Held,
-            format!("a {value} of Service {holder}; {}", origin.message),
-            advice_for(holder),
-        ),
+        ([holder], Some(record)) if record.holder.service().as_ref() == Some(holder) => {
+            (AllocationState::Held, format!("a {value} of Service {holder}{place}"), advice_for(holder))
+        }
         ([holder], Some(record)) => (
             AllocationState::Contested,
             format!(
@@ -299,7 +287,7 @@ fn allocation_state(
         ),
         ([holder], None) => (
             AllocationState::Unrecorded,
-            format!("a {value} of Service {holder}, with no known {object} object; {}", origin.message),
+            format!("a {value} of Service {holder}, with no known {object} object{place}"),
             advice_for(holder),
         ),
         (several, _) => (
@@ -328,24 +316,17 @@ fn stored_record(snapshot: &Snapshot, summary: &LedgerSummary) -> Option<Record>
 #[must_use]
 pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     let origins = Origins::new(snapshot);
-    let origin = origins.of_port(port, owner(snapshot, Value::Port(port)));
+    let origin = origins.of(Value::Port(port), owner(snapshot, Value::Port(port)));
     let range_unknown = origins.is_port_range_widened() && origin.span.is_none();
     let mut unknown = unknown(snapshot, "", &port.to_string());
-    let role = origins.port_range(port, None).map(|(_, _, role)| role);
+    let why = origins.policy().why_unavailable(Value::Port(port));
     let users = snapshot.services.iter().filter(|(_, service)| claims::has(service, Value::Port(port)));
     let holders: Vec<(String, &Service)> =
         users.map(|((namespace, name), service)| (format!("{namespace}/{name}"), service)).collect();
     let (state, message, how_to_free) = port_state(snapshot, &origin, &holders, port);
-    let (state, message, how_to_free) = match (state, role) {
+    let (state, message, how_to_free) = match (state, why) {
         (AllocationState::Free, _) if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
-        (AllocationState::Free, Some(role))
-            if role != Role::Excluded
-                && let Some((state, message, advice)) =
-                    pool_restriction(snapshot, &origins, &origin, Value::Port(port)) =>
-        {
-            (state, message, format!("{advice} {LEAKED_PORT_ADVICE}"))
-        }
-        (AllocationState::Free, None | Some(Role::Dynamic)) if range_unknown => {
+        (AllocationState::Free, None | Some(Unavailable::OutOfRange)) if range_unknown => {
             let why = "the API does not publish the range".to_owned();
             unknown.push(Unknown {
                 kind: PORT_RANGE,
@@ -354,16 +335,22 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
             });
             (state, message, String::new())
         }
-        (AllocationState::Free, None | Some(Role::Excluded)) => (
-            AllocationState::Unavailable,
-            format!("cannot be allocated: {}", origin.message),
-            "To use it, change the node port ranges.".to_owned(),
-        ),
-        (AllocationState::Free, Some(_)) => (
-            state,
-            message,
-            format!("This port is free. Request it with spec.ports[].nodePort. {LEAKED_PORT_ADVICE}"),
-        ),
+        (AllocationState::Free, Some(why)) => {
+            let (state, message, mut advice) =
+                unavailable(&why, &origin, "To use it, change the node port ranges.");
+            if matches!(why, Unavailable::Reserved { .. } | Unavailable::Cooling { .. }) {
+                advice = format!("{advice} {LEAKED_PORT_ADVICE}");
+            }
+            (state, message, advice)
+        }
+        (AllocationState::Free, None) => {
+            let advice = how_to_request(
+                snapshot,
+                &origin,
+                "This port is free. Request it with spec.ports[].nodePort.",
+            );
+            (state, message, format!("{advice} {LEAKED_PORT_ADVICE}"))
+        }
         _ => (state, message, how_to_free),
     };
     let ephemeral = NodePortRange::LINUX_EPHEMERAL;
@@ -471,7 +458,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
         ..Objects::default()
     };
     let report = ranges::report(&objects, &ReportOptions { shown: MAX_NAMED, ..ReportOptions::default() });
-    let parts = || report.service_cidrs.iter().filter(|part| part.name == name);
+    let parts = || report.service_cidrs.iter().filter(|part| part.name == name && part.fault.is_none());
     let blockers = TruncatedList {
         count: parts().map(|part| part.blockers.count).sum(),
         first: parts()
@@ -490,13 +477,13 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
         }
         (None, _) if !ready.usable => (ready.message.clone(), "It can be deleted.".to_owned()),
         (None, _) if name == "kubernetes" => (
-            availability(snapshot, name, settings),
+            availability(snapshot, name),
             format!(
                 "The API server maintains this default ServiceCIDR. It is needed for {}",
                 counted(blockers.count, "address")
             ),
         ),
-        (None, _) => (availability(snapshot, name, settings), deletion_advice(&blockers)),
+        (None, _) => (availability(snapshot, name), deletion_advice(&blockers)),
         (Some(_), Hold::Addresses(parents)) => {
             (format!("Terminating. Addresses still in use: {}.", parents.len()), deletion_advice(&blockers))
         }
@@ -526,8 +513,8 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
             .filter(|_| usage_known)
             .map(|part| CidrPart {
                 cidr: part.cidr.clone(),
-                lower: [part.lower.used, part.lower.used + part.lower.free],
-                upper: [part.upper.used, part.upper.used + part.upper.free],
+                lower: [part.lower.used, part.lower.size()],
+                upper: [part.upper.used, part.upper.size()],
                 clashes: part.clashes.clone(),
             })
             .collect(),
@@ -540,8 +527,8 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
 }
 
 /// Describes which CIDRs of a ready ServiceCIDR are full, and how to fix that.
-fn availability(snapshot: &Snapshot, name: &str, settings: &Settings) -> String {
-    let usage = Capacity::of(snapshot, settings.now).usage;
+fn availability(snapshot: &Snapshot, name: &str) -> String {
+    let usage = Origins::new(snapshot).usage();
     let range_usage =
         usage.iter().filter(|usage| usage.kind == Kind::ServiceCidr.name() && usage.name == name);
     let full: Vec<_> = range_usage.filter_map(Usage::finding).collect();

@@ -10,8 +10,8 @@ use service_api::crds::metallb::{self, IPAddressPoolSpec, L2AdvertisementSpec};
 use service_api::crds::{self, NodePortRange, ServicePool, nodeportrange, servicepool};
 use service_api::errors::aggregate;
 
-use super::admission::rejection;
 use super::strict;
+use crate::explain::admission::rejection;
 use crate::explain::finding::Finding;
 
 /// The top-level fields that any object may have. The contents of `metadata` and `status` are not checked.

@@ -3,7 +3,6 @@
 //! A stored object comes from a cluster and is taken as it is. A manifest is applied as an API server would apply it: it gets a namespace
 //! and defaults, and is validated. A Service then gets its cluster IPs and node ports, and a workload gets ready pods.
 
-pub(crate) mod admission;
 pub(crate) mod apply;
 mod custom;
 mod layout;
@@ -31,6 +30,7 @@ use self::apply::Manifests;
 pub use self::layout::{Layout, Set};
 pub use self::strict::misspelled_custom_kind;
 use self::workload::Workload;
+use crate::explain::admission;
 use crate::explain::code::{Code, IGNORE_ANNOTATION};
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
@@ -132,13 +132,19 @@ impl Input {
         self.manifest_kinds.contains(&kind)
     }
 
-    /// Whether a Namespace or a Service has the annotation `require-pool`.
+    /// Whether a finding can depend on what enforces the rules: an object requires a pool, or a Service's manifest meets a rule.
     #[must_use]
-    pub fn requires_pools(&self) -> bool {
-        let manifests = self.manifests.services.iter().map(|(_, service)| service);
-        let mut services = self.snapshot.services.values().chain(manifests);
-        !self.snapshot.related.required_pools.is_empty()
-            || services.any(|service| required_pool(service.metadata.annotations.as_ref()).is_some())
+    pub fn depends_on_enforcer(&self) -> bool {
+        let snapshot = &self.snapshot;
+        let mut manifests =
+            self.manifests.services.iter().chain(&self.changes.services).map(|(_, service)| service);
+        let has_rules =
+            !snapshot.pools.is_empty() || !snapshot.port_ranges.is_empty() || !snapshot.node_ports.is_empty();
+        let requires_pool =
+            |service: &Service| required_pool(service.metadata.annotations.as_ref()).is_some();
+        !snapshot.related.required_pools.is_empty()
+            || snapshot.services.values().any(requires_pool)
+            || manifests.any(|service| has_rules || requires_pool(service))
     }
 
     /// The namespaces of the manifests added so far, and the namespaces of the known Services that those manifests refer to. Invalid
@@ -199,9 +205,9 @@ impl Input {
         self.snapshot.related.node_ports = range;
     }
 
-    /// Reads only the node port range from a Deployment; see [`installed`].
-    pub fn add_installed_range(&mut self, deployment: &[u8]) {
-        self.snapshot.related.installed_range.add_deployment(deployment);
+    /// The node port ranges of the installed components.
+    pub fn installed_range(&mut self) -> &mut crate::installed::InstalledRange {
+        &mut self.snapshot.related.installed_range
     }
 
     /// Sets endpoint-health-controller's `--health-check-cidrs`.
@@ -246,12 +252,12 @@ impl Input {
             workloads.retain(|id, _| {
                 !self.manifests.workloads.contains_key(id) && !self.changes.workloads.contains_key(id)
             });
-            Manifests { workloads, ..Manifests::default() }.apply(&mut self.snapshot, now);
+            Manifests { workloads, ..Manifests::default() }.apply(&mut self.snapshot);
             // The simulated pods represent pods that already run, so the stored status and endpoints of their Services are still valid.
             self.snapshot.related.changed.clear();
         }
-        self.manifests.apply(&mut self.snapshot, now);
-        self.changes.apply(&mut self.snapshot, now);
+        self.manifests.apply(&mut self.snapshot);
+        self.changes.apply(&mut self.snapshot);
         self.snapshot
     }
 
@@ -263,9 +269,7 @@ impl Input {
         if !self.set.contains(object) {
             return Ok(());
         }
-        if (object.group, object.kind) == ("apps", "Deployment") {
-            self.add_installed_range(object.json);
-        }
+        self.installed_range().add(object.kind, object.json);
         if object.merged_at.is_some() {
             self.report_missing_separator(object)?;
         }

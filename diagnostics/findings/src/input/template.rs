@@ -3,7 +3,8 @@
 use serde_json::Value;
 use service_api::names;
 
-use super::{admission, workload};
+use super::workload;
+use crate::explain::admission;
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 

@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 use service_allocators::ranges::BandUsage;
-use service_api::crds::Fill;
 
 /// How many of some values are used. The size is text, because JavaScript's numbers are exact only up to 2^53.
 #[derive(Debug, Serialize)]
@@ -13,11 +12,7 @@ pub(super) struct Count {
 
 impl Count {
     pub(super) fn of_bands(bands: &[BandUsage]) -> Self {
-        let size: u128 = bands.iter().map(|band| u128::from(band.used) + u128::from(band.free)).sum();
+        let size: u128 = bands.iter().map(|band| u128::from(band.size())).sum();
         Self { used: bands.iter().map(|band| band.used).sum(), size: size.to_string() }
-    }
-
-    pub(super) fn of_fill(fill: &Fill) -> Self {
-        Self::of_bands(&[BandUsage { used: fill.used.unsigned_abs(), free: fill.free.unsigned_abs() }])
     }
 }

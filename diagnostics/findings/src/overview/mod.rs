@@ -11,8 +11,10 @@ use serde::Serialize;
 use service_allocators::NodePortRange;
 use service_allocators::ranges::ReportOptions;
 
+use crate::explain::Balancers;
 use crate::explain::Snapshot;
 use crate::explain::kind::Kind;
+use crate::explain::origin::Origins;
 use crate::ranges::Input;
 use crate::ranges::report::FullReport;
 
@@ -33,8 +35,7 @@ impl Overview {
     pub fn of(input: Input, node_ports: NodePortRange, now: i64) -> Self {
         let report = FullReport::of(
             &input,
-            &ReportOptions { node_ports, shown: usize::MAX, ..ReportOptions::default() },
-            now,
+            &ReportOptions { node_ports, now, shown: usize::MAX, ..ReportOptions::default() },
         );
         let Input { objects, node_ports: port_objects, pools, namespaces, .. } = input;
 
@@ -45,9 +46,6 @@ impl Overview {
         (snapshot.cidrs, snapshot.port_ranges, snapshot.pools) =
             (objects.cidrs, objects.port_ranges, objects.pools);
         (snapshot.related.node_ports, snapshot.related.pools, snapshot.now) = (Some(node_ports), pools, now);
-        // The ranges are described before anything is allocated, so that no description names the holder of a value.
-        let ranges = ranges::all(&snapshot, &report);
-
         for namespace in namespaces {
             let (name, labels) = (namespace.metadata.name, namespace.metadata.labels);
             snapshot.related.namespace_labels.insert(name.unwrap_or_default(), labels.unwrap_or_default());
@@ -64,7 +62,14 @@ impl Overview {
             port_objects.into_iter().filter_map(|object| Some((object.metadata.name.clone()?, object))),
         );
 
-        let values = values::all(&snapshot, &report);
-        Self { ranges, pools: pools::all(&snapshot, &report), values, notes: report.ranges.notes }
+        let (origins, balancers) = (Origins::new(&snapshot), Balancers::new(&snapshot, now));
+        let ranges = ranges::all(&snapshot, &origins, &balancers.allocator, &report);
+        let values = values::all(&snapshot, &origins, &balancers.allocator, &report);
+        Self {
+            ranges,
+            pools: pools::all(&snapshot, &origins.pools, &report),
+            values,
+            notes: report.ranges.notes,
+        }
     }
 }

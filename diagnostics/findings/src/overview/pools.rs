@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde::Serialize;
 use service_allocators::pools::{Kind as ValueKind, Pools};
+use service_allocators::ranges::BandUsage;
 
 use super::count::Count;
 use crate::explain::Snapshot;
@@ -32,8 +33,8 @@ struct Usage {
     free: String,
 }
 
-pub(super) fn all(snapshot: &Snapshot, report: &FullReport) -> Vec<Pool> {
-    let members = members(snapshot);
+pub(super) fn all(snapshot: &Snapshot, pools: &Pools, report: &FullReport) -> Vec<Pool> {
+    let members = members(snapshot, pools);
     let service_pools = report.ranges.pools.iter().map(|pool| {
         let name = &pool.name;
         let usage = report.pool_values.iter().filter(|values| values.pool == *name).map(|values| Usage {
@@ -45,9 +46,10 @@ pub(super) fn all(snapshot: &Snapshot, report: &FullReport) -> Vec<Pool> {
         let object = snapshot.pools.iter().find(|object| object.metadata.name.as_ref() == Some(name));
         let conditions = object.and_then(|object| object.status.as_ref()).map(|status| &*status.conditions);
         let filling = report.filling.iter().map(|filling| &filling.usage);
-        let filling = filling.filter(|usage| usage.span.is_none() && usage.name == *name);
+        let filling = filling.filter(|usage| usage.kind == "ServicePool" && usage.name == *name);
         let mut problems = faults("ServicePool", name, &pool.faults, conditions);
         problems.extend(filling.map(|usage| usage.message.clone()));
+        problems.extend(pool.missed_reservations.iter().map(|missed| format!("{missed}.")));
         let violations = report
             .violations
             .first
@@ -60,15 +62,21 @@ pub(super) fn all(snapshot: &Snapshot, report: &FullReport) -> Vec<Pool> {
         Pool { kind: "ServicePool".to_owned(), name: name.clone(), usage: usage.collect(), problems, members }
     });
     let balancer_pools = report.load_balancer_pools.iter().map(|pool| {
-        let usage =
-            [(ValueKind::V4, &pool.v4), (ValueKind::V6, &pool.v6)].into_iter().filter_map(|(kind, fill)| {
-                let (total, lower) = (Count::of_fill(fill.as_ref()?), Count::of_bands(&[]));
-                Some(Usage { values: kind.name(), total, lower, free: fill.as_ref()?.free.to_string() })
-            });
+        let usage = pool.counts.iter().map(|(kind, counts)| {
+            let (total, lower) = (Count::of_bands(&BandUsage::of(counts)), Count::of_bands(&[]));
+            Usage { values: kind.name(), total, lower, free: counts.total_free().to_string() }
+        });
         let object = snapshot.related.pools.load_balancer_pools.get(&pool.name);
         let status =
             object.filter(|_| pool.kind == "LoadBalancerPool").and_then(|object| object.status.as_ref());
-        let problems = faults(&pool.kind, &pool.name, &pool.faults, status.map(|status| &*status.conditions));
+        let mut problems =
+            faults(&pool.kind, &pool.name, &pool.faults, status.map(|status| &*status.conditions));
+        problems.extend(
+            pool.shortages
+                .iter()
+                .cloned()
+                .chain(pool.missed_reservations.iter().map(|missed| format!("{missed}."))),
+        );
         Pool {
             kind: pool.kind.clone(),
             name: pool.name.clone(),
@@ -90,8 +98,7 @@ fn faults(kind: &str, name: &str, faults: &[String], conditions: Option<&[Condit
 }
 
 /// The Services of each ServicePool. Returns `None` if a pool selects namespaces whose labels are unknown.
-fn members(snapshot: &Snapshot) -> Option<BTreeMap<String, Vec<String>>> {
-    let pools = Pools::new(&snapshot.pools);
+fn members(snapshot: &Snapshot, pools: &Pools) -> Option<BTreeMap<String, Vec<String>>> {
     let names: BTreeMap<_, _> = pools.names().collect();
     let (mut members, no_labels) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for ((namespace, name), service) in snapshot.services.iter().filter(|_| !pools.is_empty()) {

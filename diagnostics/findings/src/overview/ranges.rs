@@ -5,6 +5,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::Serialize;
+use service_allocators::RangeState;
+use service_allocators::load_balancer::LoadBalancers;
+use service_allocators::pools::Unavailable;
 use service_allocators::pools::{Kind as ValueKind, Origin as Placement, Value};
 use service_allocators::prefix::number;
 use service_allocators::ranges::{BandUsage, DEFAULT_LIST_LIMIT, Holder, ListDisplay, TruncatedList};
@@ -22,13 +25,37 @@ pub(super) struct Range {
     kind: String,
     name: String,
     span: String,
-    /// `Ready`, `NotReady`, `Deleting`, `Full`, `StaticOnly` or `Excluded`.
-    state: String,
+    state: State,
     /// For a load balancer pool, this counts all of the pool's ranges of one IP family.
     total: Count,
     lower: Count,
     problems: Vec<String>,
     zones: Vec<Zone>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+enum State {
+    Ready,
+    NotReady,
+    Deleting,
+    Full,
+    StaticOnly,
+    Excluded,
+}
+
+/// How the values of a zone are allocated.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Choice {
+    Upper,
+    Lower,
+    Request,
+    Excluded,
+    Never,
+    /// No Service gets them at present.
+    Closed,
+    /// Any of them may be cooling down.
+    Unknown,
 }
 
 #[derive(Debug, Serialize)]
@@ -41,58 +68,72 @@ struct Zone {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct Rule {
-    /// `upper`, `lower`, `request`, `excluded` or `never`.
-    choice: &'static str,
+    choice: Choice,
     /// The ServicePool that the values belong to.
     pool: Option<String>,
     message: String,
 }
 
-pub(super) fn all(snapshot: &Snapshot, report: &FullReport) -> Vec<Range> {
-    let (origins, limits) = (Origins::new(snapshot), limits(snapshot, report));
+pub(super) fn all(
+    snapshot: &Snapshot,
+    origins: &Origins<'_>,
+    balancers: &LoadBalancers,
+    report: &FullReport,
+) -> Vec<Range> {
+    let limits = limits(snapshot, report);
     let range =
-        |kind: &str, name: &str, span: &str, state: String, bands: [BandUsage; 2], problems: Vec<String>| {
-            let mut filling = report.filling.iter().map(|filling| &filling.usage);
-            let usage = filling.find(|usage| usage.name == name && usage.span.as_deref() == Some(span));
+        |kind: &str, name: &str, span: &str, state: State, bands: [BandUsage; 2], problems: Vec<String>| {
+            let bounds = bounds(span)?;
+            let filling = report.filling.iter().map(|filling| &filling.usage).filter(|usage| {
+                (usage.kind, &*usage.name, usage.values) == (kind, name, bounds.0)
+                    && usage.span.as_ref().is_none_or(|other| other == span)
+            });
+            let is_full = filling.clone().any(|usage| usage.span.is_some() && usage.free == 0);
             let problems = problems.iter().map(|problem| format!("{kind} {name} ({span}) {problem}."));
             Some(Range {
                 kind: kind.to_owned(),
                 name: name.to_owned(),
                 span: span.to_owned(),
-                state: if usage.is_some_and(|usage| usage.free == 0) { "Full".to_owned() } else { state },
+                state: if is_full { State::Full } else { state },
                 total: Count::of_bands(&bands),
                 lower: Count::of_bands(&bands[..1]),
-                problems: usage.map(|usage| usage.message.clone()).into_iter().chain(problems).collect(),
-                zones: zones(&origins, &limits, bounds(span)?),
+                problems: filling.map(|usage| usage.message.clone()).chain(problems).collect(),
+                zones: zones(origins, &limits, bounds),
             })
         };
-    let problems = |clashes: &[String], blockers: &TruncatedList<Holder>, is_blocked: bool| {
+    let problems = |clashes: &[String], blockers: &TruncatedList<Holder>, is_deleting: bool| -> Vec<String> {
         let first = blockers.first.iter().take(DEFAULT_LIST_LIMIT).collect();
         let named = TruncatedList { count: blockers.count, first };
-        let blocked = is_blocked.then(|| format!("cannot be removed: it is used by {}", ListDisplay(&named)));
+        let blocked = (is_deleting && named.count > 0)
+            .then(|| format!("cannot be removed: it is used by {}", ListDisplay(&named)));
         clashes.iter().cloned().chain(blocked).collect()
     };
     let cidrs = report.ranges.service_cidrs.iter().filter_map(|cidr| {
-        let problems =
-            problems(&cidr.clashes, &cidr.blockers, cidr.state == "Deleting" && cidr.blockers.count > 0);
-        range("ServiceCIDR", &cidr.name, &cidr.cidr, cidr.state.clone(), [cidr.lower, cidr.upper], problems)
+        let mut problems = problems(&cidr.clashes, &cidr.blockers, cidr.state == RangeState::Deleting);
+        problems.extend(cidr.fault.iter().map(|fault| format!("is not usable: {fault}")));
+        let state = match cidr.state {
+            RangeState::Ready => State::Ready,
+            RangeState::Deleting => State::Deleting,
+            RangeState::NotReady => State::NotReady,
+        };
+        range("ServiceCIDR", &cidr.name, &cidr.cidr, state, [cidr.lower, cidr.upper], problems)
     });
     let ports = report.ranges.node_port_ranges.iter().filter_map(|ports| {
-        let is_deleting = report.deleting_port_ranges.contains(&ports.name);
         let state = match ports.role {
-            _ if is_deleting => "Deleting".to_owned(),
-            Role::Dynamic => "Ready".to_owned(),
-            role => role.to_string(),
+            _ if ports.is_deleting => State::Deleting,
+            Role::StaticOnly => State::StaticOnly,
+            Role::Excluded => State::Excluded,
+            Role::Dynamic => State::Ready,
         };
-        let problems = problems(&ports.clashes, &ports.blockers, is_deleting && ports.blockers.count > 0);
+        let problems = problems(&ports.clashes, &ports.blockers, ports.is_deleting);
         range("NodePortRange", &ports.name, &ports.ports, state, [ports.lower, ports.upper], problems)
     });
-    cidrs.chain(ports).chain(of_load_balancers(snapshot, report)).collect()
+    cidrs.chain(ports).chain(of_load_balancers(snapshot, balancers, report)).collect()
 }
 
-fn of_load_balancers(snapshot: &Snapshot, report: &FullReport) -> Vec<Range> {
+fn of_load_balancers(snapshot: &Snapshot, allocator: &LoadBalancers, report: &FullReport) -> Vec<Range> {
     let objects = &snapshot.related.pools;
-    let allocator = objects.allocator(&snapshot.cidrs, [], snapshot.now);
+
     let mut ranges = Vec::new();
     for (pool, usage) in allocator.pools().zip(&report.load_balancer_pools) {
         let auto_assign = if usage.kind == "LoadBalancerPool" {
@@ -100,17 +141,22 @@ fn of_load_balancers(snapshot: &Snapshot, report: &FullReport) -> Vec<Range> {
         } else {
             objects.metallb.get(&pool.name).and_then(|object| object.spec.auto_assign)
         };
-        let choice = if auto_assign == Some(false) { "request" } else { "upper" };
+        let choice = if auto_assign == Some(false) { Choice::Request } else { Choice::Upper };
         for range in &pool.ranges {
-            let fill = if range.first.is_ipv4() { usage.v4.as_ref() } else { usage.v6.as_ref() };
-            let state = if fill.is_some_and(|fill| fill.free == 0) { "Full" } else { "Ready" };
-            let rule = Rule { choice, pool: None, message: format!("in {pool}") };
+            let counts = usage.counts.get(&Value::Address(range.first).kind()).copied().unwrap_or_default();
+            let state = if counts.total_free() == 0 { State::Full } else { State::Ready };
+            let rule = match allocator.why_uncertain(range.first, snapshot.now) {
+                Some(why) => {
+                    Rule { choice: Choice::Unknown, pool: None, message: format!("in {pool}; {why}") }
+                }
+                None => Rule { choice, pool: None, message: format!("in {pool}") },
+            };
             ranges.push(Range {
                 kind: usage.kind.clone(),
                 name: pool.name.clone(),
                 span: range.to_string(),
-                state: if usage.faults.is_empty() { state } else { "NotReady" }.to_owned(),
-                total: fill.map_or_else(|| Count::of_bands(&[]), Count::of_fill),
+                state: if usage.faults.is_empty() { state } else { State::NotReady },
+                total: Count::of_bands(&BandUsage::of(&counts)),
                 lower: Count::of_bands(&[]),
                 problems: Vec::new(),
                 zones: vec![Zone { first: range.first.to_string(), last: range.last.to_string(), rule }],
@@ -183,19 +229,22 @@ fn zones(
 }
 
 fn rule_of(origins: &Origins<'_>, value: Value) -> Rule {
-    let (origin, role) = match value {
-        Value::Address(ip) => (origins.of_address(ip, None), None),
-        Value::Port(port) => {
-            let placement = Placement::in_ranges(&origins.ledger, value);
-            (origins.of_port(port, None), origins.port_range(port, placement.as_ref()).map(|(.., role)| role))
-        }
+    let (origin, why) = (origins.place(value, None), origins.policy().why_closed(value));
+    let role = match value {
+        Value::Address(_) => None,
+        Value::Port(port) => origins
+            .port_range(port, Placement::in_ranges(&origins.ledger, value).as_ref())
+            .map(|(.., role)| role),
     };
-    let choice = match (role, origin.band) {
-        (Some(Role::Excluded), _) => "excluded",
-        (_, None) => "never",
-        (Some(Role::StaticOnly), _) => "request",
-        (_, Some("Lower")) => "lower",
-        _ => "upper",
+    let choice = match (&why, role) {
+        (_, Some(Role::Excluded)) => Choice::Excluded,
+        (Some(Unavailable::OutOfRange), _) => Choice::Never,
+        (Some(Unavailable::MaybeCooling(_)), _) => Choice::Unknown,
+        (Some(_), _) => Choice::Closed,
+        (None, Some(Role::StaticOnly)) => Choice::Request,
+        (None, _) if origin.band == Some("Lower") => Choice::Lower,
+        (None, _) => Choice::Upper,
     };
-    Rule { choice, pool: origin.pool, message: origin.message }
+    let cause = why.filter(|why| *why != Unavailable::OutOfRange).map_or_default(|why| format!("; {why}"));
+    Rule { choice, pool: origin.pool, message: origin.message + &cause }
 }

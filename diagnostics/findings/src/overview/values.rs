@@ -5,19 +5,21 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 use serde::Serialize;
+use service_allocators::load_balancer::LoadBalancers;
 use service_allocators::load_balancer::ingress;
-use service_allocators::pools::{Pools, Value};
-use service_api::crds::loadbalancerpool::AddressReservation;
+use service_allocators::pools::Unavailable;
+use service_allocators::pools::Value;
+use service_allocators::ranges::ObjectName;
 use service_api::crds::nodeport::port_of;
 use service_api::service::spec_of;
-use service_client::objects::metadata::rfc3339;
 
 use crate::explain::nodes::Node;
 use crate::explain::origin::Origins;
 use crate::explain::report::Origin;
+use crate::explain::report::Parent;
 use crate::explain::report::others::AllocationState;
 use crate::explain::values::{address_state, port_state, port_uses};
-use crate::explain::{Balancers, Snapshot, claims};
+use crate::explain::{Snapshot, claims};
 use crate::ranges::report::FullReport;
 
 /// The number of /24 networks of a load balancer range whose edges are checked.
@@ -32,14 +34,28 @@ pub(super) struct Entry {
     holding: Option<AllocationState>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     holders: Vec<Holder>,
-    /// `reserved`, `cooling` or `excluded`, and the details.
     #[serde(skip_serializing_if = "Option::is_none")]
-    withheld: Option<(&'static str, String)>,
+    withheld: Option<Withheld>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     problems: Vec<String>,
     /// Set if the value is outside its Service's pool, which allows that.
     #[serde(skip_serializing_if = "Option::is_none")]
     fallback: Option<String>,
+}
+
+/// Serialized as the name of its mark on the map, and the details.
+#[derive(Debug)]
+struct Withheld(Unavailable);
+
+impl Serialize for Withheld {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mark = match self.0 {
+            Unavailable::Reserved { .. } => "reserved",
+            Unavailable::Cooling { .. } => "cooling",
+            _ => "excluded",
+        };
+        (mark, self.0.to_string()).serialize(serializer)
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -57,12 +73,19 @@ struct Holder {
 #[derive(Default)]
 struct Entries(BTreeMap<Value, Entry>);
 
-pub(super) fn all(snapshot: &Snapshot, report: &FullReport) -> Vec<Entry> {
-    let (origins, mut entries) = (Origins::new(snapshot), Entries::default());
-    entries.add_allocated(snapshot, &origins);
+pub(super) fn all(
+    snapshot: &Snapshot,
+    origins: &Origins<'_>,
+    balancers: &LoadBalancers,
+    report: &FullReport,
+) -> Vec<Entry> {
+    let mut entries = Entries::default();
+    entries.add_allocated(snapshot, origins);
     entries.add_external(snapshot);
-    entries.add_withheld(snapshot, &origins);
-    entries.add_withheld_by_load_balancers(snapshot);
+    for (value, why) in origins.pools.withheld_values(snapshot.now) {
+        entries.at(value).withheld = Some(Withheld(why));
+    }
+    entries.add_withheld_by_load_balancers(snapshot, balancers);
     for found in &report.violations.first {
         let (entry, message) = (entries.at(found.value), format!("{}; {}", found.message, found.remedy));
         if found.fallback {
@@ -72,9 +95,7 @@ pub(super) fn all(snapshot: &Snapshot, report: &FullReport) -> Vec<Entry> {
         }
     }
     for outside in &report.ranges.outside.first {
-        if let Some(value) = Value::parse(outside.value.trim_start_matches("node port ")) {
-            entries.at(value).problems.push("outside every range".to_owned());
-        }
+        entries.at(outside.value).problems.push("outside every range".to_owned());
     }
     entries.0.into_values().collect()
 }
@@ -122,14 +143,17 @@ impl Entries {
                 }
             };
             if matches!(state, AllocationState::Orphaned | AllocationState::Contested) {
-                entry.problems.push(message.trim_end_matches("; ").to_owned());
+                entry.problems.push(message);
             }
-            if let Some((resource, name)) =
-                origin.ledger.as_ref().and_then(|record| record.holder.split_once('/'))
+            if let Some(Parent { resource, namespace, name }) = origin.ledger.map(|record| record.holder)
                 && entry.holders.is_empty()
             {
-                let of = (resource != "services").then(|| resource.to_owned());
-                entry.holders.push(Holder { of, name: name.trim_start_matches('/').to_owned(), role: None });
+                let name = ObjectName(namespace, name).to_string();
+                entry.holders.push(Holder {
+                    of: Some(resource).filter(|resource| resource != "services"),
+                    name,
+                    role: None,
+                });
             }
             entry.holding = Some(state);
         }
@@ -150,76 +174,25 @@ impl Entries {
         }
     }
 
-    /// Adds the values that ServicePools reserve or cool down.
-    fn add_withheld(&mut self, snapshot: &Snapshot, origins: &Origins<'_>) {
-        let (pools, now) = (Pools::restored(&snapshot.pools, &origins.ledger), snapshot.now);
-        for pool in &snapshot.pools {
-            let cooling = pool
-                .status
-                .iter()
-                .flat_map(|status| &status.cooling_down)
-                .map(|cooling| cooling.value.clone());
-            let reserved = (pool.spec.reservations.iter()).filter_map(|reserved| {
-                reserved.address.clone().or(reserved.node_port.map(|port| port.to_string()))
-            });
-            for value in cooling.chain(reserved).filter_map(|text| Value::parse(&text)) {
-                if let Some(reservation) = pools.describe_reservation(value, now) {
-                    self.at(value).withheld = Some(("reserved", reservation));
-                } else if let Some((left, owner)) = pools.cool_down_of(value, now)
-                    && self.0.get(&value).is_none_or(|entry| entry.holding.is_none())
-                {
-                    let owner = owner.map_or_default(ToString::to_string);
-                    self.at(value).withheld = Some(("cooling", describe_cool_down(&owner, now + left)));
-                }
-            }
-        }
-    }
-
     /// Adds the unused addresses of load balancer pools that a new Service could not request.
-    fn add_withheld_by_load_balancers(&mut self, snapshot: &Snapshot) {
-        let (objects, now) = (&snapshot.related.pools, snapshot.now);
-        // Each has its state, and a description if the allocator's would not name the Service.
-        let mut candidates: Vec<(IpAddr, &str, Option<String>)> = Vec::new();
-        for pool in objects.load_balancer_pools.values() {
-            for AddressReservation { address, namespace, name, until, .. } in &pool.spec.reservations {
-                let is_active = until.as_ref().is_none_or(|until| until.0.as_second() > now);
-                let description = Some(format!("reserved for Service {namespace}/{name}"));
-                candidates.extend(
-                    address.parse().ok().filter(|_| is_active).map(|ip| (ip, "reserved", description)),
-                );
-            }
-            for cooling in pool.status.iter().flat_map(|status| &status.cooling_down) {
-                let description = describe_cool_down(
-                    &cooling.service,
-                    cooling.since.saturating_add(pool.spec.cool_down_seconds),
-                );
-                candidates.extend(cooling.value.parse().map(|ip| (ip, "cooling", Some(description))));
-            }
-        }
-        candidates.extend(objects.nodes.values().flat_map(Node::addresses).map(|ip| (ip, "excluded", None)));
+    fn add_withheld_by_load_balancers(&mut self, snapshot: &Snapshot, balancers: &LoadBalancers) {
+        let mut excluded: Vec<IpAddr> =
+            snapshot.related.pools.nodes.values().flat_map(Node::addresses).collect();
         // MetalLB's `avoidBuggyIPs` excludes the first and the last address of each /24.
-        for range in objects.allocator(&[], [], now).pools().flat_map(|pool| &pool.ranges) {
+        for range in balancers.pools().flat_map(|pool| &pool.ranges) {
             if let (IpAddr::V4(first), IpAddr::V4(last)) = (range.first, range.last) {
                 let networks = (first.to_bits() >> 8..=last.to_bits() >> 8).take(MAX_NETWORKS);
                 let edges = networks.flat_map(|network| [network << 8, (network << 8) | 0xff]);
-                candidates.extend(edges.map(|edge| (IpAddr::V4(edge.into()), "excluded", None)));
+                excluded.extend(edges.map(|edge| IpAddr::V4(edge.into())));
             }
         }
-        let balancers = Balancers::new(snapshot, now);
-        for (ip, state, description) in
-            candidates.into_iter().filter(|(ip, ..)| balancers.pool_of(*ip).is_some())
-        {
-            if !self.0.contains_key(&Value::Address(ip))
-                && let Some(why) = balancers.why_unassignable(ip)
-            {
-                self.at(Value::Address(ip)).withheld = Some((state, description.unwrap_or(why)));
+        let excluded = (excluded.into_iter())
+            .filter_map(|ip| Some((Value::Address(ip), balancers.why_unavailable(ip, snapshot.now)?)))
+            .filter(|(_, why)| matches!(why, Unavailable::Excluded(_)));
+        for (value, why) in excluded.chain(balancers.withheld_addresses(snapshot.now)) {
+            if !self.0.contains_key(&value) {
+                self.at(value).withheld = Some(Withheld(why));
             }
         }
     }
-}
-
-/// `owner` is empty if the Service that released the value is unknown.
-fn describe_cool_down(owner: &str, end: i64) -> String {
-    let owner = if owner.is_empty() { String::new() } else { format!(" for Service {owner}") };
-    format!("cooling down{owner} until {}", rfc3339(end))
 }

@@ -6,12 +6,13 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{self as core, Service, ServicePort, ServiceSpec, Toleration};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_allocators::load_balancer::ingress;
+use service_allocators::{MissingValue, missing_values};
 use service_api::names::dns_subdomain;
 use service_api::service::{cluster_ips, families, ports, protocol, spec_of, type_of};
 
 use super::connection::{Client, ClientKind, Connection, Outcome, Target, TargetKind};
 use super::nodes::{self, MAX_NODES, Node};
-use crate::explain::pending::{MissingValue, missing_values};
+
 use crate::explain::report::Unknown;
 use crate::words::listed;
 

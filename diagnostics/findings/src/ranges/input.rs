@@ -1,13 +1,11 @@
 //! The objects that a report on ranges needs, and what is unknown about them.
 
 use k8s_openapi::api::core::v1::Namespace;
-use service_allocators::pools::values_of;
-use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::ranges::Objects;
 use service_api::crds::NodePort;
 
 use crate::explain::pools::PoolObjects;
-use crate::installed::{InstalledRange, assumed_range};
+use crate::installed::InstalledRange;
 
 /// The objects from which a report is built.
 #[derive(Debug, Default)]
@@ -29,22 +27,12 @@ pub struct Input {
 }
 
 impl Input {
-    /// The API server's node port range, if the user has not specified it. A note says where it comes from, unless it is the default.
+    /// The API server's node port range, if the user has not specified it. Adds a note that says where it comes from.
     pub fn find_node_port_range(&mut self) -> service_allocators::NodePortRange {
-        let in_use = self.objects.services.iter().flat_map(values_of);
-        let range = self.installed.range().unwrap_or_else(|| assumed_range(in_use, &self.objects.pools));
-        let is_replaced = self
-            .objects
-            .port_ranges
-            .iter()
-            .any(|object| object.metadata.name.as_deref() == Some(DEFAULT_RANGE));
-        if !is_replaced && range != service_allocators::NodePortRange::default() {
-            self.notes.push(match self.installed.deployment() {
-                Some(name) => format!("the node port range is taken from Deployment {name}"),
-                None => "the node port range is unknown, so the default is widened to the ports in use; set --service-node-port-range".to_owned(),
-            });
-        }
-        range
+        let Objects { services, port_ranges, pools, .. } = &self.objects;
+        let range = self.installed.server_range(None, services.iter(), port_ranges, pools);
+        self.notes.extend(range.note());
+        range.ports
     }
 
     /// Adds notes about missing information. `covers(group, kind)` returns whether the input shows the objects of that kind.

@@ -8,6 +8,8 @@
 use crate::explain::capacity::{self, Usage};
 use crate::explain::pools::PoolReport;
 use serde::Serialize;
+use service_allocators::ServiceKey;
+use service_allocators::pools::Policy;
 use service_allocators::pools::{ReservedPort, Value};
 use service_allocators::ranges::{BandUsage, Inventory, Report, ReportOptions, TruncatedList};
 use service_api::crds::servicepool::User;
@@ -26,12 +28,13 @@ pub struct FullReport {
     pub full: Vec<Usage>,
     /// The ranges and ServicePools of which at least 80% is used or withheld, including the full ones.
     pub filling: Vec<Filling>,
-    /// The names of the NodePortRanges that are being deleted.
-    #[serde(skip)]
-    pub deleting_port_ranges: Vec<String>,
+
     pub violations: TruncatedList<Violation>,
     #[serde(rename = "loadBalancerPools")]
     pub load_balancer_pools: Vec<PoolReport>,
+    /// How many items of a long list are shown.
+    #[serde(skip)]
+    pub shown: usize,
     /// The kinds of objects that are missing from the input. Any count that depends on these kinds may be too low.
     unknown: Vec<&'static str>,
 }
@@ -58,34 +61,24 @@ pub struct PoolValues {
     pub bands: [BandUsage; 2],
 }
 
-/// Subtracts the values that are reserved or cooling down from the pools' free values. Returns the resulting counts for each pool and type
-/// of value.
-fn split_free_values(report: &mut Report, inventory: &Inventory<'_>, now: i64) -> Vec<PoolValues> {
-    let mut availability = inventory.availability(now);
-    let mut rows = Vec::new();
-    for pool in &mut report.pools {
-        for (kind, values) in availability.remove(&pool.name).unwrap_or_default() {
-            let Some(bands) = pool.kinds.get_mut(kind.name()) else { continue };
-            rows.push(PoolValues {
-                pool: pool.name.clone(),
-                kind: kind.name(),
-                free: values.total_free(),
-                reserved: values.withheld.reserved,
-                cooling_down: values.withheld.cooling,
-                bands: *bands,
-            });
-            for (band, free) in bands.iter_mut().zip(values.free) {
-                band.free = free;
-            }
-        }
-    }
-    rows
+fn pool_values(Policy { pools, ledger, now }: Policy<'_>) -> Vec<PoolValues> {
+    let rows = pools.names().flat_map(|(_, pool)| {
+        pools.availability(pool, ledger, now).into_iter().map(|(kind, values)| PoolValues {
+            pool: pool.to_owned(),
+            kind: kind.name(),
+            free: values.total_free(),
+            reserved: values.withheld.reserved,
+            cooling_down: values.withheld.cooling,
+            bands: BandUsage::of(&values),
+        })
+    });
+    rows.collect()
 }
 
 /// A Service's address or port that conflicts with a pool, a reservation or an excluded range.
 #[derive(Debug, Serialize)]
 pub struct Violation {
-    pub service: String,
+    pub service: ServiceKey,
     pub reason: &'static str,
     pub message: String,
     pub remedy: &'static str,
@@ -99,22 +92,22 @@ pub struct Violation {
 }
 
 impl FullReport {
-    /// Builds the report at `now`, in seconds since 1970.
+    /// Builds the report.
     #[must_use]
-    pub fn of(input: &Input, options: &ReportOptions, now: i64) -> Self {
+    pub fn of(input: &Input, options: &ReportOptions) -> Self {
         let Input { objects, node_ports, pools, namespaces, knows_services, notes, .. } = input;
         let inventory = Inventory::new(objects, node_ports, options);
         let mut report = inventory.report();
         report.notes.splice(0..0, notes.clone());
-        let pool_values = split_free_values(&mut report, &inventory, now);
-        let mut filling = capacity::usage_of(objects, inventory.allocations(), now);
+        let mut filling =
+            capacity::usage(inventory.policy(), &objects.cidrs, &objects.pools, objects.services.iter());
         filling.retain(Usage::is_filling);
-        let mut found = inventory.violations(namespaces, now);
+        let mut found = inventory.violations(namespaces);
         found.sort_by_key(|(_, violation)| violation.is_fallback());
         let first = found.iter().take(options.shown).map(|(service, violation)| Violation {
-            service: service.to_string(),
+            service: service.clone(),
             reason: violation.reason(),
-            message: violation.to_string(),
+            message: violation.full_message(),
             remedy: violation.remedy(),
             fallback: violation.is_fallback(),
             value: violation.value,
@@ -127,15 +120,16 @@ impl FullReport {
         ];
         Self {
             ranges: report,
-            pool_values,
-            reserved_ports: inventory.reserved_ports(now),
+            shown: options.shown,
+            pool_values: pool_values(inventory.policy()),
+            reserved_ports: inventory.reserved_ports(),
             full: filling.iter().filter(|usage| usage.free == 0).cloned().collect(),
             filling: (filling.into_iter())
                 .map(|usage| Filling { largest_users: usage.largest_users.clone(), usage })
                 .collect(),
-            deleting_port_ranges: inventory.deleting_port_ranges().map(str::to_owned).collect(),
+
             violations: TruncatedList { count: found.len(), first: first.collect() },
-            load_balancer_pools: pools.report(&objects.cidrs, &objects.services, namespaces, now),
+            load_balancer_pools: pools.report(&objects.cidrs, &objects.services, namespaces, options.now),
             unknown: coverage
                 .into_iter()
                 .filter(|(_, is_covered)| !is_covered)

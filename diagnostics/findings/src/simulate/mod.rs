@@ -110,7 +110,7 @@ impl Simulator {
     /// planned.
     #[must_use]
     pub fn run(self, filter: &ServiceFilter, now: i64, on_planned: &dyn Fn()) -> (Simulation, CheckReport) {
-        let (simulation, world) = self.simulate(filter, now, on_planned);
+        let (simulation, world) = self.simulate(filter, on_planned);
         let scope = Scope {
             namespace: filter.namespace.clone(),
             selector: filter.selector.clone(),
@@ -124,12 +124,7 @@ impl Simulator {
         (simulation, report)
     }
 
-    fn simulate<'a>(
-        self,
-        filter: &ServiceFilter,
-        now: i64,
-        on_planned: &'a dyn Fn(),
-    ) -> (Simulation, World<'a>) {
+    fn simulate<'a>(self, filter: &ServiceFilter, on_planned: &'a dyn Fn()) -> (Simulation, World<'a>) {
         let Self { input, edits, scheduler, max_endpoints_per_slice: max_per_slice } = self;
         let Input { mut snapshot, mut manifests, changes, stored_workloads, .. } = input;
         if !snapshot.knows(Kind::Pod) {
@@ -140,7 +135,7 @@ impl Simulator {
         let unknown = input_gaps(&snapshot, !manifests.workloads.is_empty());
         snapshot.settle();
         let mut world =
-            World { snapshot, scheduler, max_per_slice, now, on_planned, steps: Vec::new(), write_count: 0 };
+            World { snapshot, scheduler, max_per_slice, on_planned, steps: Vec::new(), write_count: 0 };
         world.step("initial state", manifests);
         if !changes.is_empty() {
             world.step("with the changes applied", changes);

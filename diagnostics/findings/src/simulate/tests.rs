@@ -124,7 +124,7 @@ fn manifests_get_addresses_ports_and_pods() {
 fn planning_again_after_the_edits_produces_no_writes() {
     let edits = ["node.n1=drained", "service.demo/web=dual-stack", "max-endpoints-per-slice=2"];
     for count in 0..=edits.len() {
-        let (_, mut world) = cluster(&edits[..count]).simulate(&ServiceFilter::default(), 0, &|| {});
+        let (_, mut world) = cluster(&edits[..count]).simulate(&ServiceFilter::default(), &|| {});
         world.step("again", Manifests::default());
         assert_eq!(world.steps[0].writes, [], "{count}");
     }
@@ -194,7 +194,7 @@ fn each_edit_starts_from_the_current_pods_and_nodes(
     let object = |spec: Value| json!({"metadata": {"name": "web"}, "spec": spec});
     add(&mut simulator, "", "Service", &object(json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})));
     add(&mut simulator, "apps", kind, &object(json!({"template": {"metadata": {"labels": {"app": "web"}}}})));
-    let (_, world) = simulator.simulate(&ServiceFilter::default(), 0, &|| {});
+    let (_, world) = simulator.simulate(&ServiceFilter::default(), &|| {});
     let pods = ready_pods(&world.snapshot, &("default".into(), "web".into()));
     let mut nodes: Vec<&str> = pods.iter().filter_map(|pod| pod.node.as_deref()).collect();
     nodes.sort_unstable();
@@ -202,7 +202,7 @@ fn each_edit_starts_from_the_current_pods_and_nodes(
 }
 
 fn final_ready_pod_count(simulator: Simulator) -> usize {
-    let (_, world) = simulator.simulate(&ServiceFilter::default(), 0, &|| {});
+    let (_, world) = simulator.simulate(&ServiceFilter::default(), &|| {});
     ready_pods(&world.snapshot, &("demo".into(), "web".into())).len()
 }
 

@@ -26,8 +26,8 @@ pub(super) fn allocation(snapshot: &Snapshot, (namespace, name): &Key, value: Va
 
 /// Returns notes about the Services, pools and reservations that are outside every range.
 pub(super) fn notes(snapshot: &Snapshot) -> Vec<String> {
-    let knows_cidrs = snapshot.knows_all_cidrs();
-    if !knows_cidrs && snapshot.assumes_port_range() {
+    let (knows_cidrs, server_range) = (snapshot.knows_all_cidrs(), snapshot.server_range());
+    if !knows_cidrs && server_range.is_guess() {
         return Vec::new();
     }
     let objects = Objects {
@@ -37,7 +37,7 @@ pub(super) fn notes(snapshot: &Snapshot) -> Vec<String> {
         pools: snapshot.pools.clone(),
         ..Objects::default()
     };
-    let node_ports = snapshot.server_port_range().unwrap_or_default();
+    let node_ports = server_range.ports;
     let report = report(&objects, &ReportOptions { node_ports, ..ReportOptions::default() });
     let mut notes = Vec::new();
     if report.outside.count > 0 {

@@ -31,8 +31,6 @@ pub(super) struct World<'a> {
     pub(super) snapshot: Snapshot,
     pub(super) scheduler: Scheduler,
     pub(super) max_per_slice: usize,
-    /// The simulated time, in seconds since 1970.
-    pub(super) now: i64,
     /// A callback that runs in each step, after each Service has been planned.
     pub(super) on_planned: &'a dyn Fn(),
     pub(super) steps: Vec<Step>,
@@ -55,7 +53,7 @@ impl World<'_> {
                 status.conditions.clear();
             }
         }
-        let Applied { allocated, mut notes } = manifests.apply(&mut self.snapshot, self.now);
+        let Applied { allocated, mut notes } = manifests.apply(&mut self.snapshot);
         let mut writes: Vec<Write> =
             allocated.iter().map(|(key, value)| values::allocation(&self.snapshot, key, *value)).collect();
         for (namespace, service) in self.services() {

@@ -19,6 +19,8 @@ export const CHOICES = {
   request: ["only on request", "Allocated only on request"],
   excluded: ["excluded", "Excluded"],
   never: ["never allocated", "Never allocated"],
+  closed: ["not allocatable", "Not allocatable"],
+  unknown: ["possibly cooling down", "Possibly cooling down"],
 };
 const WITHHELD = { reserved: "Reserved", cooling: "Cooling down", excluded: "Excluded" };
 /** The strokes that mark a cell, as paths in a unit square. Every mark has its own shape, so that none depends on colour. */
@@ -27,6 +29,7 @@ const MARKS = {
   request: "M.2 .15H.8M.2 .85H.8",
   excluded: "M.15 .15L.85 .85M.85 .15L.15 .85",
   never: "M.15 .15L.85 .85",
+  closed: "M.5 .15V.85",
   reserved: "M.1 .1H.9V.9H.1Z",
   cooling: "M.5 .1A.4 .4 0 1 1 .5 .9A.4 .4 0 1 1 .5 .1",
 };

@@ -13,8 +13,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry as Metrics;
-use service_allocators::{Allocations, FailureCause, Plan, PlanError, ServicePrefix};
-use service_api::service::{cluster_ips, ports, spec_of};
+use service_allocators::admission::Refusal;
+use service_allocators::{Allocations, FailureCause, Plan, ServicePrefix};
+use service_api::service::{ports, spec_of, stored_cluster_ips};
 
 /// Prometheus' default buckets, which upstream uses.
 const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -99,7 +100,7 @@ impl ExplicitValues {
         let spec = spec_of(service);
         let node_ports = ports(spec).iter().filter_map(|port| port.node_port);
         Self {
-            addresses: cluster_ips(spec).iter().filter_map(|text| text.parse().ok()).collect(),
+            addresses: stored_cluster_ips(spec).iter().filter_map(|text| text.parse().ok()).collect(),
             ports: node_ports.chain(spec.health_check_node_port).filter(|port| *port != 0).collect(),
         }
     }
@@ -138,7 +139,7 @@ impl Attempts {
     }
 
     /// Counts a failed allocation. A validation error counts only if a requested value is unavailable.
-    pub(crate) fn count_failure(&self, ledger: &Allocations, explicit: &ExplicitValues, error: &PlanError) {
+    pub(crate) fn count_failure(&self, ledger: &Allocations, explicit: &ExplicitValues, refusal: &Refusal) {
         let count_address_failure = |range: &ServicePrefix, scope: Scope| {
             let labels = AddressLabels { cidr: range.to_string(), scope: scope.name() };
             self.address_failures.get_or_create(&labels).inc();
@@ -146,14 +147,14 @@ impl Attempts {
         let count_port_failure = |scope: Scope| {
             self.port_failures.get_or_create(&PortLabels { scope: scope.name() }).inc();
         };
-        match error {
-            &PlanError::Internal { cause: FailureCause::Address(family, _), .. } => {
+        match refusal {
+            &Refusal::NoFreeValue { cause: FailureCause::Address(family, _), .. } => {
                 let ready = ledger.addresses.usage().filter(|range| range.ready);
                 let same_family = ready.filter(|range| range.prefix.family() == family);
                 same_family.for_each(|range| count_address_failure(&range.prefix, Scope::Dynamic));
             }
-            PlanError::Internal { cause: FailureCause::Port(_), .. } => count_port_failure(Scope::Dynamic),
-            PlanError::Invalid(_) => {
+            Refusal::NoFreeValue { cause: FailureCause::Port(_), .. } => count_port_failure(Scope::Dynamic),
+            _ => {
                 let taken =
                     explicit.addresses.iter().find(|address| ledger.addresses.check(**address).is_err());
                 if let Some(taken) = taken {

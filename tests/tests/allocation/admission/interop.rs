@@ -1,7 +1,7 @@
 //! Tests the webhook together with other webhooks, racing clients, API Priority and Fairness, and a lagging cache.
 //!
-//! The scenarios share one server, because a server is slow to start. Small pools of ports lie in the *lower band* of the server's node
-//! port range: the part that is used last. So the server does not allocate their ports to other Services by chance.
+//! The scenarios share one server, because a server is slow to start. Small pools lie in the *lower band* of the server's ranges: the
+//! part that is used last. So the server does not allocate their values to other Services by chance.
 //!
 //! The webhook *claims* the values that it chooses, so that other requests avoid them. A test webhook *holds* a request by delaying its
 //! response.
@@ -134,14 +134,14 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
 }
 
 async fn a_request_that_is_later_denied_does_not_fill_a_pool(cluster: &Cluster, others: &OtherWebhooks) {
-    cluster.create_team_pool("denied", json!({"addresses": ["10.96.53.7/32"], "fallback": "Allowed"})).await;
+    cluster.create_team_pool("denied", json!({"addresses": ["10.96.0.53/32"], "fallback": "Allowed"})).await;
     cluster.wait_until_synced().await;
     let (client, path) = (cluster.client(), services_path("denied"));
     let bad =
         with_instructions(service("bad", &node_port(0)), VALIDATING, &json!({"hold": true, "deny": true}));
     let good = others.release_during("bad", async { cluster.create("denied", "good", &json!({})).await });
     let (bad, good) = others.run_while_holding("bad", send(&client, "POST", &path, &bad), good).await;
-    assert_eq!((bad.code, address_of(&good)), (400, "10.96.53.7"));
+    assert_eq!((bad.code, address_of(&good)), (400, "10.96.0.53"));
 }
 
 /// kube-apiserver allocates after the mutating webhooks and before the validating webhooks. No watch shows an address until it is
@@ -159,7 +159,7 @@ async fn the_lower_band_is_preferred_to_values_that_slow_requests_may_hold(
     cluster
         .create_team_pool(
             "slow-address",
-            json!({"addresses": ["10.96.54.0/30"], "lowerBand": {"addresses": 3}}),
+            json!({"addresses": ["10.96.0.80/30"], "lowerBand": {"addresses": 3}}),
         )
         .await;
     cluster.wait_until_synced().await;
@@ -177,16 +177,16 @@ async fn the_lower_band_is_preferred_to_values_that_slow_requests_may_hold(
     };
     let (ports, addresses) = tokio::join!(race("slow-port", VALIDATING), race("slow-address", LATER));
     assert!(port_of(&ports[0]) == 30023 && (30020..30023).contains(&port_of(&ports[1])), "{ports:?}");
-    assert_eq!(address_of(&addresses[0]), "10.96.54.3");
-    assert!(address_of(&addresses[1]).starts_with("10.96.54."), "{addresses:?}");
+    assert_eq!(address_of(&addresses[0]), "10.96.0.83");
+    assert!(address_of(&addresses[1]).starts_with("10.96.0.8"), "{addresses:?}");
 }
 
 async fn the_slower_of_two_racing_applies_becomes_an_update(cluster: &Cluster, others: &OtherWebhooks) {
-    let reserved = [("put", "10.96.55.1"), ("twin", "10.96.55.2")]
+    let reserved = [("put", "10.96.0.101"), ("twin", "10.96.0.102")]
         .map(|(name, address)| json!({"namespace": "race", "name": name, "address": address}));
     let node_port_spec = json!({"type": "NodePort", "ports": [{"port": 80}]});
     let spec =
-        json!({"addresses": ["10.96.55.0/30"], "nodePorts": [span(30030, 30033)], "reservations": reserved});
+        json!({"addresses": ["10.96.0.100/30"], "nodePorts": [span(30030, 30033)], "reservations": reserved});
     cluster.create_team_pool("race", spec).await;
     cluster.wait_until_synced().await;
     for (name, method) in [("apply", "PATCH"), ("put", "PUT")] {
@@ -241,15 +241,15 @@ async fn the_slower_of_two_racing_applies_becomes_an_update(cluster: &Cluster, o
 }
 
 async fn relabelling_into_another_pool_warns(cluster: &Cluster) {
-    create_pool(cluster, "before", json!({"addresses": ["10.96.56.7/32"]})).await;
-    create_pool(cluster, "after", json!({"addresses": ["10.96.56.8/32"]})).await;
+    create_pool(cluster, "before", json!({"addresses": ["10.96.0.117/32"]})).await;
+    create_pool(cluster, "after", json!({"addresses": ["10.96.0.118/32"]})).await;
     cluster.wait_until_synced().await;
     let (client, path) = (&cluster.server.client, format!("{}/moved", services_path("default")));
     call_ok(client, "POST", &services_path("default"), &labelled(service("moved", &node_port(0)), "before"))
         .await;
     let moved = send(client, "PATCH", &path, &labelled(json!({}), "after")).await;
     assert_eq!(moved.code, 200);
-    assert!(moved.warnings().concat().contains("10.96.56.7 is outside of ServicePool after"), "{moved:?}");
+    assert!(moved.warnings().concat().contains("10.96.0.117 is outside of ServicePool after"), "{moved:?}");
     let unrelated = send(client, "PATCH", &path, &json!({"metadata": {"labels": {"a": "b"}}})).await;
     assert_eq!((unrelated.code, unrelated.warnings()), (200, Vec::new()));
 }
@@ -265,20 +265,25 @@ async fn a_renamed_port_keeps_its_node_port_from_a_pool(cluster: &Cluster) {
 }
 
 async fn each_decision_is_logged(cluster: &Cluster) {
-    let reserved = json!({"namespace": "logged", "name": "owner", "address": "10.96.57.1"});
-    let spec = json!({"addresses": ["10.96.57.0/31"], "reservations": [reserved], "fallback": "Allowed"});
+    let reserved = json!({"namespace": "logged", "name": "owner", "address": "10.96.0.71"});
+    let spec = json!({"addresses": ["10.96.0.70/31"], "reservations": [reserved], "fallback": "Allowed"});
     cluster.create_team_pool("logged", spec).await;
     cluster.wait_until_synced().await;
     cluster.create("logged", "web", &json!({})).await;
-    cluster.assert_rejects("logged", "non-owner", &json!({"clusterIP": "10.96.57.1"}), "reserved").await;
+    cluster.assert_rejects("logged", "non-owner", &json!({"clusterIP": "10.96.0.71"}), "reserved").await;
     cluster.create("logged", "owner", &json!({})).await;
     let late = cluster.create("logged", "late", &json!({})).await;
     cluster.create("logged", "fixed", &json!({"clusterIP": "10.96.0.57"})).await;
+    let mut unnamed = service("", &json!({}));
+    unnamed["metadata"]["generateName"] = json!("job-");
+    let generated =
+        call_ok(&cluster.server.client, "POST", &services_path("logged"), &unnamed).await["spec"].take();
     let log: String = cluster.replicas.lock().iter().map(Process::output).collect();
     for (service, address, rule) in [
-        ("web", "10.96.57.0", "Pool"),
-        ("non-owner", "10.96.57.1", "ReservationViolated"),
-        ("owner", "10.96.57.1", "Reservation"),
+        ("job-", address_of(&generated), "PoolFallback"),
+        ("web", "10.96.0.70", "Pool"),
+        ("non-owner", "10.96.0.71", "ReservationViolated"),
+        ("owner", "10.96.0.71", "Reservation"),
         ("late", address_of(&late), "PoolFallback"),
     ] {
         let about = format!("namespace=\"logged\" service=\"{service}\"");
@@ -330,7 +335,7 @@ async fn waiting_creates_do_not_starve_the_webhook_of_flow_control_seats(cluster
         })
         .await;
     }
-    cluster.create_team_pool("crowd", json!({"addresses": ["10.96.58.0/28"]})).await;
+    cluster.create_team_pool("crowd", json!({"addresses": ["10.96.0.208/28"]})).await;
     cluster.wait_until_synced().await;
     let creates = (0..16).map(async |number| {
         let body = service(&format!("s{number}"), &json!({"ports": [{"port": 80}]}));
@@ -338,7 +343,7 @@ async fn waiting_creates_do_not_starve_the_webhook_of_flow_control_seats(cluster
     });
     for stored in join_all(creates).await {
         assert!(
-            stored["spec"]["clusterIP"].as_str().is_some_and(|ip| ip.starts_with("10.96.58.")),
+            stored["spec"]["clusterIP"].as_str().is_some_and(|ip| ip.starts_with("10.96.0.2")),
             "{stored}"
         );
     }
@@ -360,7 +365,7 @@ async fn replace_replicas_with(cluster: &Cluster, replica: Process) {
 /// The replica may list Services and IPAddresses but not watch them, so its cache stays as it was at the start.
 async fn a_lagging_cache_does_not_fill_a_pool(cluster: &Cluster) {
     cluster
-        .create_team_pool("lag", json!({"addresses": ["10.96.59.7/32"], "nodePorts": [span(30040, 30040)]}))
+        .create_team_pool("lag", json!({"addresses": ["10.96.0.59/32"], "nodePorts": [span(30040, 30040)]}))
         .await;
     cluster.wait_until_synced().await;
     cluster.create("lag", "old", &node_port(0)).await;
@@ -383,7 +388,7 @@ async fn a_lagging_cache_does_not_fill_a_pool(cluster: &Cluster) {
     cluster.assert_rejects("lag", "early", &node_port(0), "has no free").await;
     cluster.delete("lag", "old").await;
     let spec = cluster.create("lag", "new", &node_port(0)).await;
-    assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.59.7", 30040));
+    assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.0.59", 30040));
 }
 
 /// The certificates that the API server presents, as PEM. The last certificate is the server's CA.
@@ -401,7 +406,7 @@ async fn server_certificates(cluster: &Cluster) -> String {
 /// them.
 async fn a_replica_in_a_pod_uses_the_namespace_of_its_service_account(cluster: &Cluster) {
     let (client, target) = (&cluster.server.client, &cluster.server.target);
-    cluster.create_team_pool("netplane", json!({"addresses": ["10.96.60.7/32"]})).await;
+    cluster.create_team_pool("netplane", json!({"addresses": ["10.96.0.60/32"]})).await;
     let webhook_service =
         service("service-webhook", &json!({"type": "ExternalName", "externalName": "127.0.0.1"}));
     call_ok(client, "POST", &services_path("netplane"), &webhook_service).await;
@@ -432,7 +437,7 @@ async fn a_replica_in_a_pod_uses_the_namespace_of_its_service_account(cluster: &
         start_controllers(command, &cluster.dir.path().join("pod.log")).await.unwrap(),
     )
     .await;
-    assert_eq!(address_of(&cluster.create("netplane", "web", &json!({})).await), "10.96.60.7");
+    assert_eq!(address_of(&cluster.create("netplane", "web", &json!({})).await), "10.96.0.60");
     let lease = "/apis/coordination.k8s.io/v1/namespaces/netplane/leases/service-webhook";
     call_ok(client, "GET", lease, &Value::Null).await;
 }

@@ -11,7 +11,6 @@ use service_allocators::pools::Seconds;
 use service_client::text::Uid;
 
 use super::LedgerCache;
-use super::services::key_of;
 use crate::ledger::record::{Record, RecordKind};
 
 /// The UID and version of a cached object. It is taken before a request, to see afterwards whether the cache has changed.
@@ -21,7 +20,7 @@ impl LedgerCache {
     /// Updates a cached Service from a response, and returns true. Returns false if the Service is not cached. In that case, the watch
     /// has already delivered its deletion, or will deliver its creation.
     pub(crate) fn apply_service_response(&mut self, service: &Service, now: Seconds) -> bool {
-        let is_cached = self.service(&key_of(service)).is_some();
+        let is_cached = self.service(&ServiceKey::of(service)).is_some();
         if is_cached {
             self.set_service(service, now);
         }

@@ -38,11 +38,6 @@ pub(super) struct Services {
     logs_values: bool,
 }
 
-pub(super) fn key_of(service: &Service) -> ServiceKey {
-    let meta = &service.metadata;
-    ServiceKey::new(meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
-}
-
 impl LedgerCache {
     /// A cached Service.
     pub fn service(&self, key: &ServiceKey) -> Option<&CachedService> {
@@ -90,7 +85,7 @@ impl LedgerCache {
 
     /// Adds or updates a Service, unless the cache has the same or a newer version.
     pub(crate) fn set_service(&mut self, service: &Service, now: Seconds) {
-        let key = key_of(service);
+        let key = ServiceKey::of(service);
         let version = version_of(&service.metadata);
         let uid = Uid::from(service.metadata.uid.as_deref().unwrap_or_default());
         let awaits_relist = self.services.awaiting_relist.remove(&key);

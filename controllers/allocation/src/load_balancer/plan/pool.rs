@@ -4,10 +4,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{ASSIGNED_CONDITION, Reason, Usage, condition, recorded_pools};
+use service_allocators::pools::Kind;
 use service_allocators::pools::Level;
+use service_api::crds::LoadBalancerPool;
 use service_api::crds::metallb::IPAddressPool;
 use service_api::crds::servicepool::User;
-use service_api::crds::{Fill, LoadBalancerPool};
 use service_client::watch::cache::ObjectName;
 use service_controller::report::words::few;
 
@@ -37,20 +38,16 @@ pub(crate) fn conditions<'a>(
         }
         None => desired("Ready", true, "InUse", "the pool is in use".to_owned()),
     };
-    let families = [("IPv4", usage.v4, usage.withheld_v4), ("IPv6", usage.v6, usage.withheld_v6)];
-    let levels =
-        families.into_iter().zip(&usage.other_causes).filter_map(|((family, fill, withheld), causes)| {
-            let Fill { used, free } = fill?;
-            let withheld_suffix =
-                if withheld.count() == 0 { String::new() } else { format!(", with {withheld}{causes}") };
-            let text = format!(
-                "{used} of {} {family} addresses are used{withheld_suffix}",
-                used.saturating_add(free)
-            );
-            let available = free.unsigned_abs().saturating_sub(withheld.count());
-            Some((before.next(used.unsigned_abs() + withheld.count(), available), text))
-        });
-    let empty = || (Level::Full, "the pool has no addresses".to_owned());
+    let levels = usage.families.iter().map(|(kind, (values, causes))| {
+        let withheld = values.describe_withheld(causes);
+        (
+            values.level(before),
+            format!("{} of {} {} are used{withheld}", values.total_used(), values.usable, kind.noun()),
+        )
+    });
+    let empty = || {
+        (if usage.is_exported { Level::Normal } else { Level::Full }, "the pool has no addresses".to_owned())
+    };
     let (level, text) = levels.rev().max_by_key(|(level, _)| *level).unwrap_or_else(empty);
     let members = services.filter(|service| recorded_pools(service).any(|recorded| recorded == name));
     let violations: Vec<_> = members
@@ -88,8 +85,8 @@ pub(crate) fn load_balancer_pool_patch(
     for desired in desired {
         status.conditions = with_condition(&status.conditions, desired, pool.metadata.generation, now);
     }
-    status.v4 = usage.v4;
-    status.v6 = usage.v6;
+    status.v4 = usage.fill(Kind::V4);
+    status.v6 = usage.fill(Kind::V6);
     status.largest_users = usage
         .namespaces
         .iter()
@@ -114,7 +111,7 @@ pub(crate) fn load_balancer_pool_patch(
 
 /// The merge patch of an IPAddressPool, whose status has only counts.
 pub(crate) fn metallb_pool_patch(pool: &IPAddressPool, usage: &Usage) -> Option<Value> {
-    let (v4, v6) = (usage.v4.unwrap_or_default(), usage.v6.unwrap_or_default());
+    let (v4, v6) = (usage.fill(Kind::V4).unwrap_or_default(), usage.fill(Kind::V6).unwrap_or_default());
     let status = json!({"assignedIPv4": v4.used, "availableIPv4": v4.free, "assignedIPv6": v6.used, "availableIPv6": v6.free});
     (json!(pool.status) != status).then(|| json!({"status": status}))
 }

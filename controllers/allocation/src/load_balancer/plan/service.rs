@@ -187,11 +187,10 @@ fn external_ip_warning(
     service: &Service,
     address: IpAddr,
 ) -> Option<(&'static str, String)> {
-    let [namespace, name] = [&service.metadata.namespace, &service.metadata.name].map(Option::as_deref);
-    let key = ServiceKey::new(namespace.unwrap_or_default(), name.unwrap_or_default());
-    let other = allocator.external_users(address).find(|other| **other != key)?;
+    let key = ServiceKey::of(service);
+    let other = allocator.external_users(address).find(|other| **other != key)?.seen_from(key.namespace());
     let message = format!(
-        "{address} is also in spec.externalIPs of Service {other}, so only one of the Services gets the traffic of a port that both \
+        "{address} is also in spec.externalIPs of {other}, so only one of the Services gets the traffic of a port that both \
          have; remove the address there, or request another address"
     );
     Some((EXTERNAL_IP_CONFLICT, message))

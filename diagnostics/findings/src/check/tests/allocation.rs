@@ -67,7 +67,7 @@ fn pending_findings(edits: &[&str], others: &str) -> Vec<Diagnostic> {
 
 #[rstest]
 #[case(&[NO_CLUSTER_IP], "Problem NoClusterIP: its clusterIP (IPv4).")]
-#[case(&["[IPv4] => [IPv4, IPv6]"], "Problem NoClusterIP: its clusterIP (IPv6).")]
+#[case(&["[IPv4] => [IPv4, IPv6]", "SingleStack => RequireDualStack"], "Problem NoClusterIP: its clusterIP (IPv6).")]
 #[case(&[NO_NODE_PORT], "Problem NoNodePort: its nodePort (port 80).")]
 #[case(&["30080 => 0"], "Problem NoNodePort: its nodePort (port 80).")]
 #[case(&[LOCAL_LOAD_BALANCER], "Problem NoNodePort: its healthCheckNodePort.")]
@@ -108,12 +108,12 @@ const TWO_PROTOCOLS: &str = "{port: 80} => {name: a, port: 80}, {name: b, port: 
 
 #[rstest]
 #[case(&[], ranges(5, 3), "no allocator is running", ALLOCATOR_FLAG)]
-#[case(&[], ranges(6, 1), "ServiceCIDR kubernetes (10.96.0.8/29) is full", "another ServiceCIDR")]
-#[case(&[], ranges(1, 4), "NodePortRange kubernetes (30080-30083) is full", "node port range")]
-#[case(&[TWO_PORTS], ranges(1, 3), "Too few node ports", "node port range")]
-#[case(&[LOCAL_LOAD_BALANCER], ranges(1, 3), "Too few node ports", "node port range")]
+#[case(&[], ranges(6, 1), "10.96.0.8/29 (ServiceCIDR kubernetes) has 6 of 6", "another ServiceCIDR")]
+#[case(&[], ranges(1, 4), "4 of the 4 node ports 30080-30083", "node port range")]
+#[case(&[TWO_PORTS], ranges(1, 3), "the Service requests the rest", "node port range")]
+#[case(&[LOCAL_LOAD_BALANCER], ranges(1, 3), "the Service requests the rest", "node port range")]
 #[case(&[TWO_PROTOCOLS], ranges(1, 3), "no allocator is running", ALLOCATOR_FLAG)]
-#[case(&["[IPv4] => [IPv6]"], ranges(1, 1), "Too few IPv6 addresses", "another ServiceCIDR")]
+#[case(&["[IPv4] => [IPv6]"], ranges(1, 1), "no IPv6 range is ready", "another ServiceCIDR")]
 #[case(&[], ranges(1, 1) + &pool(LAST_PORT, "Forbidden"), "ServicePool gold", "Enlarge")]
 #[case(&[], ranges(1, 1) + &pool(LAST_PORT, "Allowed"), "no allocator is running", ALLOCATOR_FLAG)]
 #[case(&[], event("PortRangeFull"), "reports a full range", "node port range")]
@@ -138,21 +138,21 @@ fn second_port_range(role: &str) -> String {
 
 /// `STORED_SERVICE` uses the first address and the first port, in addition to those that `ranges` allocates.
 #[rstest]
-#[case(ranges(4, 2), "")]
+#[case(ranges(3, 2), "")]
 #[case(
     ranges(5, 2),
     "Warning RangeFull: ServiceCIDR kubernetes (10.96.0.8/29) is full: 6 of 6 IPv4 addresses"
 )]
 #[case(ranges(5, 2) + &second_cidr("10.97.0.0/24"), "Note RangeFull: from ServiceCIDR extra")]
 #[case(ranges(5, 2) + &second_cidr("fd00::/112"), "Warning RangeFull: new Services get none")]
-#[case(ranges(4, 3), "Warning RangeFull: NodePortRange kubernetes (30080-30083) is full")]
-#[case(ranges(4, 3) + &second_port_range("Dynamic"), "Note RangeFull: from NodePortRange extra")]
-#[case(ranges(4, 3) + &second_port_range("StaticOnly"), "Warning RangeFull: new Services get none")]
-#[case(ranges(4, 2) + &second_port_range("Excluded"), "")]
-#[case(ranges(4, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30080}]", "Forbidden"), "Warning RangeFull: ServicePool gold is full")]
-#[case(ranges(4, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30080}]", "Allowed"), "Note RangeFull: fall back")]
+#[case(ranges(3, 3), "Warning RangeFull: NodePortRange kubernetes (30080-30083) is full")]
+#[case(ranges(3, 3) + &second_port_range("Dynamic"), "Note RangeFull: from NodePortRange extra")]
+#[case(ranges(3, 3) + &second_port_range("StaticOnly"), "Warning RangeFull: new Services get none")]
+#[case(ranges(3, 2) + &second_port_range("Excluded"), "")]
+#[case(ranges(3, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30080}]", "Forbidden"), "Warning RangeFull: ServicePool gold is full")]
+#[case(ranges(3, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30080}]", "Allowed"), "Note RangeFull: fall back")]
 #[case(
-    ranges(4, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30081}], reservations: [{nodePort: 30081, namespace: a, name: c}]", "Forbidden"),
+    ranges(3, 2) + &pool("nodePorts: [{firstPort: 30080, lastPort: 30081}], reservations: [{nodePort: 30081, namespace: a, name: c}]", "Forbidden"),
     "Warning RangeFull: 1 of 2 node ports are allocated, with 1 reserved"
 )]
 fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case] expected: &str) {
@@ -207,7 +207,7 @@ fn a_manifest_cannot_request_a_port_that_is_set_aside() {
 
 #[rstest]
 #[case::reserved(30081, "reserved for Service a/c")]
-#[case::cooling(30082, "cooling down for another 60 s")]
+#[case::cooling(30082, "cooling down for Service a/d until 1970-01-01T00:01:00Z")]
 #[case::reserved_outside_the_pool(30090, "not used by any Service")]
 fn a_port_is_explained_by_every_pool_that_lists_it(#[case] port: u16, #[case] expected: &str) {
     let spec = "{nodePorts: [{firstPort: 30080, lastPort: 30083}], coolDownSeconds: 60, \
@@ -404,4 +404,80 @@ fn webhook(subcommand: &str) -> String {
         selector: {{matchLabels: {{a: b}}}}, template: {{metadata: {{labels: {{a: b}}}}, spec: {{containers: [{{name: c, image: i, \
         args: [{subcommand}, --service-node-port-range=20000-22767]}}]}}}}}}}}"
     )
+}
+
+fn exclusive_pool(first: u16, last: u16) -> String {
+    let selector = "serviceSelector: {matchLabels: {tier: gold}}, exclusive: true";
+    pool(&format!("nodePorts: [{{firstPort: {first}, lastPort: {last}}}], {selector}"), "Allowed")
+}
+
+#[rstest]
+#[case(ranges(4, 2), "Warning RangeFilling: ServiceCIDR kubernetes (10.96.0.8/29) is filling: 5 of 6")]
+#[case(ranges(1, 3) + &second_port_range("Dynamic") + &exclusive_pool(31001, 31009),
+    "Warning RangeFilling: Services without a pool is filling: 4 of 5 node ports are used. ServicePool gold withholds the most, 9")]
+#[case(ranges(1, 1) + &exclusive_pool(30081, 30082), "Warning RangeFull: Services without a pool is full: 2 of 2 node ports")]
+fn a_shortage_for_services_without_a_pool_is_reported(#[case] ranges: String, #[case] expected: &str) {
+    assert_first(&[STORED_SERVICE, POD, &ranges].join("\n"), "", expected);
+}
+
+#[test]
+fn a_warning_that_the_client_would_get_is_reported_for_a_cluster() {
+    let objects =
+        [POD, &ranges(1, 0), &pool("nodePorts: [{firstPort: 30082, lastPort: 30083}]", "Allowed")].join("\n");
+    let manifest = edited(&[STORED_SERVICE], &[NO_CLUSTER_IP, NO_NODE_PORT, TWO_PORTS, ", uid: s => "]);
+    let mut input = input(Subject::All, &objects, &manifest);
+    input.snapshot().is_from_server = true;
+    let found =
+        crate::check::check(&input.finish(0), &crate::check::Scope::default(), &Settings::default()).findings;
+    let warning = found.iter().find(|found| found.code == "AdmissionWarning").unwrap();
+    assert!(
+        warning.message.contains("ServicePool gold is filling: 0 of its 2 node ports are left"),
+        "{warning:?}"
+    );
+}
+
+#[rstest]
+#[case("address: 10.96.0.9, namespace: default, name: web", "")]
+#[case("address: 10.96.0.10, namespace: a, name: c", "")]
+#[case(
+    "address: 10.97.0.1, namespace: a, name: c",
+    "Warning ReservationBlocked: a/c cannot get 10.97.0.1 back: it is excluded or outside"
+)]
+#[case(
+    "address: 10.96.0.14, namespace: a, name: c",
+    "Warning ReservationBlocked: it is allocated to another object"
+)]
+#[case(
+    "address: 10.96.0.12, namespace: a, name: c",
+    "Warning ReservationBlocked: ServicePool gold reserves 10.96.0.12 for Service a/d"
+)]
+#[case(
+    "address: 10.96.0.10, namespace: a, name: d",
+    "Warning ReservationBlocked: ServicePool gold reserves 10.96.0.12 for Service a/d"
+)]
+fn an_exported_pool_is_reported_only_if_a_value_cannot_come_back(
+    #[case] reservation: &str,
+    #[case] expected: &str,
+) {
+    let exported = custom_resource(
+        "ServicePool",
+        "export-1",
+        &format!("{{addresses: [0.0.0.0/0], reservations: [{{{reservation}}}]}}"),
+    )
+    .replace("resourceVersion", "labels: {service-control-plane.io/export: All}, resourceVersion");
+    let gold = pool(
+        "addresses: [10.96.0.8/29], reservations: [{address: 10.96.0.12, namespace: a, name: d}]",
+        "Allowed",
+    );
+    assert_first(&[STORED_SERVICE, POD, &ranges(1, 0), &gold, &exported].join("\n"), "", expected);
+}
+
+#[rstest]
+#[case("Problem MoveInterrupted: has not finished")]
+fn a_half_moved_service_is_reported(#[case] expected: &str) {
+    let service = edited(
+        &[STORED_SERVICE],
+        &["uid: s => uid: s, annotations: {service-control-plane.io/before-move: '{}'}"],
+    );
+    assert_first(&[&service, POD].join("\n"), "", expected);
 }

@@ -243,7 +243,7 @@ const RESERVATIONS_AND_COOL_DOWNS: &str = "exclusive: true, coolDownSeconds: 600
 #[rstest]
 #[case("10.96.16.5", AllocationState::Unavailable, "reserved for Service shop/till")]
 #[case("31005", AllocationState::Unavailable, "reserved for Service shop/till")]
-#[case("10.96.16.7", AllocationState::Unavailable, "another 500 s")]
+#[case("10.96.16.7", AllocationState::Unavailable, "until 1970-01-01T00:25:00Z")]
 #[case("31007", AllocationState::Unavailable, "shorten the coolDownSeconds of ServicePool")]
 #[case("10.96.16.6", AllocationState::Free, "is exclusive")]
 #[case("10.96.16.8", AllocationState::Free, "is exclusive")]

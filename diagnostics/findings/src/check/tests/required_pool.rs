@@ -2,10 +2,11 @@
 
 use rstest::rstest;
 use serde_json::Value;
+use service_allocators::admission::Enforcer;
 
 use super::CIDR;
 use crate::check::{Scope, check};
-use crate::explain::related::Enforcer;
+
 use crate::explain::{Kind, Settings, Snapshot, Subject};
 use crate::input::{Input, Object};
 
@@ -64,7 +65,7 @@ fn manifests_are_checked_against_a_cluster(
     #[case] files: &[&str],
     #[case] expected: &[&str],
 ) {
-    assert_eq!(findings(Some(Enforcer::Lab), cluster, files), expected);
+    assert_eq!(findings(Some(Enforcer::Server), cluster, files), expected);
 }
 
 #[rstest]

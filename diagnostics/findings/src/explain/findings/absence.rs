@@ -30,8 +30,6 @@ pub(crate) enum Absent<'a> {
     PolicyRule,
     /// A pool, or a load balancer's advertisement.
     Pool,
-    /// A node port range that includes a port outside the assumed range.
-    PortRange,
 }
 
 impl Absent<'_> {
@@ -43,14 +41,13 @@ impl Absent<'_> {
             Self::Service { .. } => "the Service",
             Self::PolicyRule => "a policy that allows the traffic",
             Self::Pool => "other pools and advertisements",
-            Self::PortRange => "a wider node port range",
         }
     }
 
     /// Whether the missing object is often managed separately, so that the input files would not mention it.
     fn is_often_separate(self) -> bool {
         match self {
-            Self::Service { .. } | Self::PolicyRule | Self::Pool | Self::PortRange => true,
+            Self::Service { .. } | Self::PolicyRule | Self::Pool => true,
             // If no workload seems to belong to the Service, the Service probably omits its selector on purpose and gets its
             // endpoints from a script.
             Self::Endpoints { workload } => workload < Confidence::Likely,
@@ -103,8 +100,7 @@ impl Evidence<'_> {
         if let Some(policy) = self.network_plugin_policy() {
             return Some(format!("other kinds of policy, such as {policy}, may allow the traffic"));
         }
-        // The node port range is set by a flag of the API server, so it cannot come from a chart, an operator or an unread file.
-        if matches!(self.absent, Absent::PortRange) || (self.is_complete() && !self.is_manifest()) {
+        if self.is_complete() && !self.is_manifest() {
             return None;
         }
         let confidence = self.confidence();
@@ -142,9 +138,7 @@ impl Evidence<'_> {
                 snapshot.knows(Kind::Pod) && (snapshot.is_from_server || !self.is_manifest())
             }
             Absent::Endpoints { .. } | Absent::Autoscaler => snapshot.is_from_server || !self.is_manifest(),
-            Absent::Service { .. } | Absent::PolicyRule | Absent::Pool | Absent::PortRange => {
-                snapshot.is_from_server
-            }
+            Absent::Service { .. } | Absent::PolicyRule | Absent::Pool => snapshot.is_from_server,
         }
     }
 
@@ -199,7 +193,7 @@ impl Evidence<'_> {
             Absent::Pods { labels, .. } => operators.of_pods(self.namespace(), labels),
             Absent::Endpoints { .. } => operators.of_service(self.namespace(), &self.subject.key.1),
             Absent::Service { namespace, name, .. } => operators.of_service(namespace, name),
-            Absent::Autoscaler | Absent::PolicyRule | Absent::Pool | Absent::PortRange => None,
+            Absent::Autoscaler | Absent::PolicyRule | Absent::Pool => None,
         }
     }
 

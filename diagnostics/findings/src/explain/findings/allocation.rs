@@ -2,7 +2,7 @@
 
 use foldhash::HashMap;
 use service_allocators::non_canonical_addresses;
-use service_allocators::pools::{Policy, UnusedCause, Value};
+use service_allocators::pools::{UnusedCause, Value};
 
 use super::{Case, pending};
 use crate::explain::claims;
@@ -10,6 +10,9 @@ use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::related::Key;
 use crate::explain::snapshot::Snapshot;
+
+/// `hack/move-service.py` saves a Service's spec in this annotation while the Service moves.
+const BEFORE_MOVE: &str = "service-control-plane.io/before-move";
 
 /// The Services that use each cluster IP.
 pub(super) type Holders<'a> = HashMap<Value, Vec<&'a Key>>;
@@ -25,15 +28,23 @@ pub(super) fn holders(snapshot: &Snapshot) -> Holders<'_> {
 }
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
+    if case.object.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(BEFORE_MOVE)) {
+        let message = format!(
+            "A move to another range has not finished. The annotation {BEFORE_MOVE} has the Service's earlier values."
+        );
+        findings.push(Code::MoveInterrupted.problem(message));
+    }
     if case.snapshot.related.rejected.contains(case.key) || case.service.external_name {
         return;
     }
     findings.extend(pending::check(case));
-    let this_service = format!("services/{}/{}", case.key.0, case.key.1);
+    let this_service = Some(format!("{}/{}", case.key.0, case.key.1));
     for address in case.explanation.addresses.iter().filter(|address| address.role == "ClusterIP") {
         let Ok(ip) = address.address.parse() else { continue };
         let mut holders = case.lookup.holders.get(&Value::Address(ip)).into_iter().flatten();
-        if let Some(record) = address.origin.ledger.as_ref().filter(|record| record.holder != this_service) {
+        if let Some(record) =
+            address.origin.ledger.as_ref().filter(|record| record.holder.service() != this_service)
+        {
             findings.push(
                 Code::AddressOfAnother.problem(format!("Cluster IP {ip} is allocated to {}.", record.holder)),
             );
@@ -56,7 +67,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     for port in &case.explanation.ports {
         let record = port.origin.as_ref().and_then(|origin| origin.ledger.as_ref());
         if let (Some(number), Some(record)) =
-            (port.node_port, record.filter(|record| record.holder != this_service))
+            (port.node_port, record.filter(|record| record.holder.service() != this_service))
         {
             findings.push(
                 Code::NodePortOfAnother
@@ -69,7 +80,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
 
 fn check_policy(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let origins = &case.lookup.origins;
-    let policy = Policy { pools: &origins.pools, ledger: &origins.ledger, now: case.lookup.now };
+    let policy = origins.policy();
     let labels = case.snapshot.labels_for_pools(&case.key.0);
     if service_allocators::pools::required_pool(case.object.metadata.annotations.as_ref()).is_some() {
         findings.extend(case.snapshot.unenforced_requirement(case.key));
@@ -77,7 +88,7 @@ fn check_policy(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     for violation in policy.violations(case.object, labels.as_ref()) {
         // The allocation audit reports a violation in an Event. The reason of that Event is also the name of the finding code.
         let code = Code::from_name(violation.reason()).unwrap_or(Code::OutsidePool);
-        let message = format!("{violation}.");
+        let message = format!("{}.", violation.full_message());
         findings.push(if violation.is_fallback() { code.note(message) } else { code.warning(message) });
     }
     for unused in policy.unused_reservations(case.object, None) {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use k8s_openapi::api::core::v1::Service;
 use service_allocators::load_balancer::{
     ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Assignment, Labels, LoadBalancers, Pool, PoolKind, Reason,
     condition, explain_single_family, ingress, is_load_balancer, is_served, recorded_pools,
@@ -30,7 +30,7 @@ const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balan
 /// The load balancer pools of a snapshot, and the addresses that they would assign once the snapshot's manifests are applied.
 pub(crate) struct Balancers<'a> {
     snapshot: &'a Snapshot,
-    allocator: LoadBalancers,
+    pub(crate) allocator: LoadBalancers,
     pub(super) planned: BTreeMap<&'a Key, Assignment>,
     now: i64,
 }
@@ -103,14 +103,6 @@ impl<'a> Balancers<'a> {
             let origin = Origin { message, ..Origin::default() };
             described.push(AddressSummary { address: address.to_string(), role: "LoadBalancer", origin });
         }
-    }
-
-    /// Returns the reason why an unused address of a pool cannot be assigned to a new Service, or `None` if it can be assigned.
-    pub(crate) fn why_unassignable(&self, address: IpAddr) -> Option<String> {
-        let spec = ServiceSpec { load_balancer_ip: Some(address.to_string()), ..ServiceSpec::default() };
-        let service = Service { spec: Some(spec), ..Service::default() };
-        let problem = self.allocator.plan(&service, &[], &Labels::new(), self.now).problem?;
-        (problem.reason != Reason::NotSelected).then_some(problem.message)
     }
 
     /// Returns a message for a Service that is waiting for an address although no controller has written its status. Returns `None` if

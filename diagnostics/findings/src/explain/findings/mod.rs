@@ -40,18 +40,18 @@ use self::absence::Absent;
 use self::application::Application;
 use self::balancers::Balancers;
 use self::dangling::Dangling;
-use super::capacity::Capacity;
 use super::code::{Code, IGNORE_ANNOTATION, is_ignored};
 use super::finding::Finding;
 use super::origin::Origins;
 use super::related::{Key, ObjectId, selects};
 use super::report::{ServiceExplanation, Severity, Unknown};
 use super::snapshot::Snapshot;
+use crate::explain::admission::Admission;
 
 /// Indexes over a snapshot. They are built once and used to check all of its Services.
 pub(crate) struct Lookup<'a> {
     pub(super) snapshot: &'a Snapshot,
-    pub(super) origins: Origins<'a>,
+    pub(crate) origins: Origins<'a>,
     pub(crate) balancers: Balancers<'a>,
     /// Information that the input lacks, such as redacted pod addresses or the labels of a namespace. See `Snapshot::other_unknowns`.
     pub(super) gaps: Vec<Unknown>,
@@ -68,7 +68,7 @@ pub(crate) struct Lookup<'a> {
     workloads: OnceCell<HashMap<Key, usize>>,
     /// The Services that use each cluster IP.
     holders: allocation::Holders<'a>,
-    capacity: OnceCell<Capacity>,
+    admission: OnceCell<Admission>,
     labels: OnceCell<selector::LabelIndex<'a>>,
     now: i64,
     /// Whether to include best-practice notes.
@@ -90,7 +90,7 @@ impl<'a> Lookup<'a> {
             names: OnceCell::new(),
             workloads: OnceCell::new(),
             holders: allocation::holders(snapshot),
-            capacity: OnceCell::new(),
+            admission: OnceCell::new(),
             labels: OnceCell::new(),
             gaps: snapshot.other_unknowns(),
             now,
@@ -99,10 +99,6 @@ impl<'a> Lookup<'a> {
         (lookup.clients, lookup.unresolved) = clients::index(&lookup);
         lookup.dangling = dangling::all(&lookup);
         lookup
-    }
-
-    pub(crate) fn capacity(&self) -> &Capacity {
-        self.capacity.get_or_init(|| Capacity::of(self.snapshot, self.now))
     }
 
     fn names(&self) -> &names::Names<'a> {

@@ -10,6 +10,7 @@ use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::explain::snapshot::Snapshot;
+use crate::installed::Source;
 
 /// The maximum number of overlaps listed in one finding. A ServiceCIDR can overlap the pod network of every Node.
 const MAX_NAMED: usize = 3;
@@ -22,7 +23,9 @@ pub(crate) fn check(snapshot: &Snapshot) -> Vec<(ObjectId, Finding)> {
         port_ranges: snapshot.port_ranges.clone(),
         ..Objects::default()
     };
-    let node_ports = snapshot.known_port_range().unwrap_or_default();
+    let node_ports = Some(snapshot.server_range())
+        .filter(|range| range.source != Source::Default)
+        .map_or_default(|range| range.ports);
     let report = ranges::report(&objects, &ReportOptions { node_ports, ..ReportOptions::default() });
     let mut findings = Vec::new();
     for range in report.service_cidrs.iter().filter(|range| !range.clashes.is_empty()) {

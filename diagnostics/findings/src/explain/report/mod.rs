@@ -387,12 +387,35 @@ pub struct LedgerSummary {
     /// Its name.
     pub name: String,
     /// The object that it names as the holder, as `resource/namespace/name`.
-    pub holder: String,
+    #[serde(serialize_with = "service_allocators::ranges::as_text")]
+    #[schemars(with = "String")]
+    pub holder: Parent,
     /// Its creation time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
     /// Whether the holder actually uses the address or port.
     pub agrees: bool,
+}
+
+/// The object that an IPAddress or a NodePort names as its holder.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Parent {
+    pub(crate) resource: String,
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+}
+
+impl Parent {
+    /// The namespace and name, if the object is a Service.
+    pub(crate) fn service(&self) -> Option<String> {
+        (self.resource == "services").then(|| format!("{}/{}", self.namespace, self.name))
+    }
+}
+
+impl std::fmt::Display for Parent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}/{}", self.resource, self.namespace, self.name)
+    }
 }
 
 /// An address of a Service.

@@ -8,22 +8,19 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, condition, is_load_balancer};
-use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
+use service_allocators::port::DEFAULT_RANGE;
+use service_allocators::{ClusterFamilies, Family};
 use service_client::text::Text;
 use service_endpoints::cache::{NamedPort, Pod, Service, SliceManager};
 
 use super::{Snapshot, Subject};
-use crate::explain::claims;
+
 use crate::explain::code::IGNORE_ANNOTATION;
 use crate::explain::kind::Kind;
 use crate::explain::nodes::Node;
 use crate::explain::profile::Profile;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::Unknown;
-use crate::installed::assumed_range;
-
-/// The ServiceCIDR and the NodePortRange with this name stand for the API server's own ranges.
-const DEFAULT_RANGE: &str = "kubernetes";
 
 /// Whether a pod's addresses were replaced by a placeholder, as in support bundles.
 pub(crate) fn is_redacted(pod: &Pod) -> bool {
@@ -130,37 +127,6 @@ impl Snapshot {
         let nets = cidr.spec.as_ref()?.cidrs.as_ref()?;
         let primary = Family::of(nets.first()?.parse::<ipnet::IpNet>().ok()?.addr());
         Some(if nets.len() > 1 { ClusterFamilies::dual(primary) } else { ClusterFamilies::single(primary) })
-    }
-
-    /// The API server's node port range. Returns `None` if the NodePortRange `kubernetes` exists, because that object defines the range.
-    ///
-    /// The API does not publish the range. Unless it is [known](Self::known_port_range), it is a guess.
-    pub(crate) fn server_port_range(&self) -> Option<NodePortRange> {
-        if self.port_ranges.iter().any(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE)) {
-            return None;
-        }
-        let in_use = self.accepted_services().flat_map(|(_, service)| claims::values(service));
-        Some(self.known_port_range().unwrap_or_else(|| assumed_range(in_use, &self.pools)))
-    }
-
-    /// The node port range that the user specified, or else that of the installed webhook or ledger.
-    pub(crate) fn known_port_range(&self) -> Option<NodePortRange> {
-        self.related.node_ports.or(self.related.installed_range.range())
-    }
-
-    /// Whether [`Self::server_port_range`] is a guess.
-    pub(crate) fn assumes_port_range(&self) -> bool {
-        self.known_port_range().is_none()
-            && !self.port_ranges.iter().any(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE))
-    }
-
-    /// All node port ranges, with no port allocated.
-    pub(crate) fn port_ledger(&self) -> PortLedger {
-        PortLedger::effective(
-            self.server_port_range().unwrap_or_default(),
-            &self.port_ranges,
-            PortSharing::WithinService,
-        )
     }
 
     /// The labels of a namespace, for matching ServicePools. Returns `None` if the labels are unknown and a pool has a namespace selector.

@@ -3,6 +3,7 @@
 //! A snapshot keeps the same index of objects as the controllers do. It keeps further details only for the subject, which is the object or
 //! set of objects being explained. This module neither fetches the objects nor diagnoses them.
 
+mod allocations;
 mod events;
 mod evidence;
 mod health;
@@ -17,6 +18,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use serde::de::DeserializeOwned;
 use service_allocation::servicecidr::addresses::{Parent, service_address};
+use service_allocators::missing_values;
 use service_allocators::pools::Value;
 use service_api::crds::nodeport::port_of;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
@@ -36,13 +38,14 @@ use service_endpoints::index::endpoints::EndpointsObject;
 use service_endpoints::index::slice_set::SliceSet;
 use service_endpoints::subsets::{Subset, SubsetAddress};
 
+pub(crate) use self::allocations::record as record_values;
 use self::events::ObjectEvent;
 pub(crate) use self::evidence::is_redacted;
 pub(crate) use self::pods::declared_ports;
 use super::claims;
 use super::details::{ForeignSlice, PodDetail};
 use super::kind::Kind;
-use super::pending::missing_values;
+
 use super::probe_kills::ProbeFailure;
 use super::related::{Key, ObjectId, Related, selects};
 use super::report::EventSummary;

@@ -18,14 +18,11 @@ pub(super) fn apply(
     snapshot: &mut Snapshot,
     services: Vec<(Key, Service)>,
     pools: &[(Kind, Vec<u8>)],
-    now: i64,
+
     applied: &mut Applied,
 ) {
     let before = Pools::new(&snapshot.pools);
-    let (waiting, early): (Vec<_>, Vec<_>) = services
-        .into_iter()
-        .partition(|(key, service)| snapshot.unmet_requirement(&before, key, service).is_some());
-    admit_services(snapshot, early, now, applied);
+    let waiting = admit_services(snapshot, services, true, applied);
     for (kind, json) in pools {
         if let Err(error) = snapshot.add(*kind, json) {
             applied.notes.push(format!("{}: {error}", kind.name()));
@@ -48,7 +45,7 @@ pub(super) fn apply(
     }
 
     let allocated_early = applied.allocated.len();
-    admit_services(snapshot, waiting, now, applied);
+    admit_services(snapshot, waiting, false, applied);
     for key in applied.allocated[allocated_early..].iter().map(|(key, _)| key).collect::<BTreeSet<_>>() {
         let message = "The required ServicePool arrives with the Service, so the first apply may be rejected. Flux and Helm stop there.";
         snapshot.related.report(ObjectId::service(key), Code::PoolArrivesLate.note(message));

@@ -7,17 +7,19 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
-use service_allocators::{NodePortRange, pools};
+use service_allocators::admission::{Admitted, Refusal};
+use service_allocators::pools::{self, UnmetRequirement};
 use service_client::keys;
 use service_client::objects::metadata::label;
 use service_client::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
 use service_client::text::{Labels, Text};
 use service_endpoints::cache::Pod;
 
-use super::admission::{ASSUMED_CIDRS, Admission, Rejection, needs_ipv6, rejection};
 use super::workload::{MAX_PODS, Workload, node, start_on_node};
 use crate::explain::absence::{Absent, adjust_severity};
+use crate::explain::admission::{ASSUMED_CIDRS, Admission, needs_ipv6, rejection};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::nodes::Node;
 use crate::explain::related::{Key, ObjectId, selects};
@@ -63,7 +65,7 @@ impl Manifests {
     }
 
     /// Applies the batch.
-    pub(crate) fn apply(self, snapshot: &mut Snapshot, now: i64) -> Applied {
+    pub(crate) fn apply(self, snapshot: &mut Snapshot) -> Applied {
         let mut applied = Applied::default();
         if self.is_empty() {
             return applied;
@@ -80,9 +82,9 @@ impl Manifests {
             }
         }
         if pools.is_empty() {
-            admit_services(snapshot, self.services, now, &mut applied);
+            admit_services(snapshot, self.services, false, &mut applied);
         } else {
-            arriving_pools::apply(snapshot, self.services, &pools, now, &mut applied);
+            arriving_pools::apply(snapshot, self.services, &pools, &mut applied);
         }
         simulate_pods(snapshot, &self.workloads, &mut applied.notes);
         for (key, before) in ready_counts {
@@ -170,29 +172,41 @@ pub(crate) fn ready_pods<'a>(snapshot: &'a Snapshot, (namespace, name): &Key) ->
     snapshot.selected_pods(service).filter(|pod| is_ready(pod) && has_port(pod)).collect()
 }
 
-pub(super) fn admit_services(
+/// If `can_wait` is true, returns the Services that wait for their required pool, instead of rejecting them.
+fn admit_services(
     snapshot: &mut Snapshot,
     services: Vec<(Key, Service)>,
-    now: i64,
+    can_wait: bool,
     applied: &mut Applied,
-) {
+) -> Vec<(Key, Service)> {
+    let mut waiting = Vec::new();
     if services.is_empty() {
-        return;
+        return waiting;
     }
     if !snapshot.knows_all_cidrs() {
         applied.notes.push(format!("the cluster's ServiceCIDR is unknown; assuming {}", ASSUMED_CIDRS[0]));
     }
-    let mut admission = Admission::new(snapshot, services.iter().map(|(_, service)| service), now);
-    let range = assumed_range(snapshot);
+    let mut admission = Admission::new(snapshot, services.iter().map(|(_, service)| service));
     for (key, mut manifest) in services {
         let id = ObjectId::service(&key);
-        manifest.metadata.name = Some(key.1.clone());
+        (manifest.metadata.namespace, manifest.metadata.name) = (Some(key.0.clone()), Some(key.1.clone()));
         let before = snapshot.services.get(&key).map(claims::values);
         if before.is_none() {
             snapshot.related.created.insert(key.clone());
         }
         let stored = match admission.admit(snapshot, &key, manifest.clone()) {
-            Ok(service) => {
+            Ok(Admitted { service, warnings, .. }) => {
+                // The other warnings are about the stored Service, and have findings of their own.
+                for warning in warnings
+                    .iter()
+                    .filter(|warning| snapshot.is_from_server && warning.event_reason().is_some())
+                    .collect::<Vec<_>>()
+                {
+                    snapshot.related.report(
+                        id.clone(),
+                        Code::AdmissionWarning.note(format!("The client gets a warning: {warning}.")),
+                    );
+                }
                 let requested = claims::values(&manifest);
                 let (before, after) = (before.unwrap_or_default(), claims::values(&service));
                 for value in before.difference(&after) {
@@ -206,26 +220,17 @@ pub(super) fn admit_services(
                 snapshot.related.rejected.remove(&key);
                 service
             }
-            Err(mut rejected) => {
-                let mut is_guess = false;
-                if let Some(range) =
-                    range.filter(|range| is_outside(*range, &manifest) || has_pool_outside(*range, snapshot))
-                {
-                    match admission.rejection_in_any_range(snapshot, &key, manifest.clone(), range) {
-                        Some(certain) => rejected = certain,
-                        None => is_guess = true,
-                    }
-                }
-                if is_guess {
-                    rejected.reason += " (assumed; set --service-node-port-range if the cluster differs)";
-                }
+            Err(rejected) if can_wait && matches!(rejected.refusal, Refusal::PoolRequired(_)) => {
+                waiting.push((key, manifest));
+                continue;
+            }
+            Err(rejected) => {
+                let verb = if rejected.assumed_range.is_some() { "may" } else { "would" };
                 applied
                     .notes
-                    .push(format!("Service {}/{} would be rejected: {}", key.0, key.1, rejected.reason));
-                let mut finding = rejected.add_fix_to(rejection("Service", &rejected.reason));
-                if is_guess {
-                    finding = adjust_severity(snapshot, &id, Absent::PortRange, finding);
-                } else if rejected.lacks_pool {
+                    .push(format!("Service {}/{} {verb} be rejected: {}", key.0, key.1, rejected.reason));
+                let mut finding = rejected.finding();
+                if matches!(rejected.refusal, Refusal::PoolRequired(UnmetRequirement::Missing { .. })) {
                     finding = adjust_severity(snapshot, &id, Absent::Pool, finding);
                 }
                 snapshot.related.report(id, finding);
@@ -249,41 +254,21 @@ pub(super) fn admit_services(
         snapshot.index.forget_assumed_nodes(&key.0, &key.1);
         snapshot.related.changed.insert(key);
     }
+    waiting
 }
 
-/// Returns the API server's node port range if that range is only a guess, and otherwise `None`.
-fn assumed_range(snapshot: &Snapshot) -> Option<NodePortRange> {
-    snapshot.server_port_range().filter(|_| snapshot.assumes_port_range() && snapshot.port_ranges.is_empty())
-}
-
-/// Whether a Service requests a node port outside a range.
-fn is_outside(range: NodePortRange, manifest: &Service) -> bool {
-    claims::values(manifest)
-        .into_iter()
-        .any(|value| matches!(value, pools::Value::Port(port) if !range.contains(port)))
-}
-
-/// Whether a ServicePool lists node ports outside a range.
-fn has_pool_outside(range: NodePortRange, snapshot: &Snapshot) -> bool {
-    let spans = snapshot.pools.iter().flat_map(|pool| &pool.spec.node_ports);
-    spans
-        .filter_map(|span| NodePortRange::from_fields(span.first_port, span.last_port))
-        .any(|ports| !range.contains(ports.first()) || !range.contains(ports.last()))
-}
-
-/// Why the API server would reject a workload's selector.
-fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<Rejection> {
+/// The finding for a workload whose selector the API server would reject.
+fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<Finding> {
     let selector = workload.selector.as_ref()?;
     if !selects(selector, &workload.labels) {
-        return Some(
-            "spec.template.metadata.labels: `selector` does not match template `labels`".to_owned().into(),
-        );
+        return Some(rejection(
+            &id.kind,
+            "spec.template.metadata.labels: `selector` does not match template `labels`",
+        ));
     }
     let stored = snapshot.related.templates.get(id)?.selector.as_ref()?;
-    (stored != selector).then(|| Rejection {
-        fix: Some(Fix::Recreate),
-        .."spec.selector: field is immutable".to_owned().into()
-    })
+    (stored != selector)
+        .then(|| rejection(&id.kind, "spec.selector: field is immutable").with_fix(Fix::Recreate))
 }
 
 /// The pods that a workload already has. A pod counts if it has the workload's labels and a name that the workload would generate.
@@ -343,7 +328,7 @@ fn simulate_pods(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workloa
     let mut rollouts = Vec::new();
     for (id, workload) in workloads {
         if let Some(rejected) = selector_error(snapshot, id, workload) {
-            snapshot.related.report(id.clone(), rejected.add_fix_to(rejection(&id.kind, &rejected.reason)));
+            snapshot.related.report(id.clone(), rejected);
             if snapshot.related.templates.contains_key(id) {
                 continue;
             }

@@ -41,7 +41,7 @@ mod service_size;
 pub(crate) mod service_takeover;
 #[cfg(test)]
 mod service_tests;
-pub(crate) mod service_update;
+
 pub(crate) mod serviceaccount;
 pub(crate) mod servicecidr;
 pub(crate) mod servicepool;

@@ -7,30 +7,40 @@
 //!
 //! The planner is `live.ledger` in the store's index: the in-memory table of the values that are currently allocated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Service as ServiceObject;
 use serde_json::Value;
-use service_allocators::pools::{self, Chooser, Policy, UnusedCause, values_of};
-use service_allocators::{Plan, PlanError, PlanOptions, PortSharing};
+use service_allocators::admission::Choose;
+use service_allocators::pools::{self, taken_warning, values_of};
+use service_allocators::{Plan, PlanOptions, PortSharing};
 use service_api::address::Family;
 use service_api::errors::FieldErrors;
 use service_api::{crds, service, status};
 
 use super::fields::text;
 use super::{
-    deferred, ipaddress, nodeport, resourcequota, service_admission, service_log, service_size,
-    service_update, typed,
+    deferred, ipaddress, nodeport, resourcequota, service_admission, service_log, service_size, typed,
 };
 use crate::registry::Tx;
 use crate::registry::attempts::ExplicitValues;
 use crate::registry::error::ApiError;
-use crate::registry::ledger_index::{Allocation, ServiceIndex, now};
+use crate::registry::ledger_index::Allocation;
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
+use crate::store::Stored;
 
 /// The values that a request releases by deleting their IPAddress or NodePort objects.
 type Released = BTreeSet<pools::Value>;
+
+/// What a request has done, to be reported if its Service turns out to be valid.
+#[derive(Default)]
+struct Effects {
+    warnings: Vec<String>,
+    allocations: Vec<service_log::Allocated>,
+    released: Released,
+}
 
 /// The rules of Service.
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,30 +69,15 @@ impl Strategy for Service {
     ) -> Result<Findings, ApiError> {
         let exists = exists(obj, tx, ctx);
         let is_deferred = tx.index().services.allocation == Allocation::Reconcile;
-        let mut warnings = Vec::new();
-        let mut allocations = Vec::new();
+        let mut effects = Effects::default();
         let allocate = |new: &mut ServiceObject| -> Result<(), ApiError> {
-            let requested = values_of(new);
-            if sub == Subresource::None {
-                let allocated = allocate(new, exists, tx, ctx);
-                if exists {
-                    return allocated;
-                }
-                let admitted =
-                    allocated.and_then(|()| service_admission::check_required_pool(new, None, tx, ctx));
-                warnings.extend(admitted.map_err(|error| rejected(error, new, &requested, tx, ctx))?);
+            match sub {
+                Subresource::None if exists => return fill_in_placeholders(new, tx),
+                Subresource::None => effects = allocate(new, None, tx, ctx)?,
+                _ => {}
             }
-            if !exists {
-                allocations = allocations_to_log(new, None, &requested, tx, ctx);
-                warnings.extend(pool_warnings(new, None, &requested, tx, ctx));
-                warnings.extend(
-                    tx.index()
-                        .services
-                        .port_range_mismatch
-                        .clone()
-                        .filter(|_| service::needs_node_port(service::spec_of(new))),
-                );
-            }
+            let mismatch = tx.index().services.port_range_mismatch.clone();
+            effects.warnings.extend(mismatch.filter(|_| service::needs_node_port(service::spec_of(new))));
             Ok(())
         };
         let mut findings = typed::allocate_create(obj, allocate, |new| {
@@ -98,9 +93,9 @@ impl Strategy for Service {
         }
         if findings.faults.is_empty() {
             resourcequota::admit(obj, None, tx, ctx)?;
-            findings.warnings.extend(warnings);
+            findings.warnings.extend(effects.warnings);
             findings.warnings.extend(load_balancer_warning(obj, ctx));
-            service_log::log(&allocations);
+            service_log::log(&effects.allocations);
         }
         Ok(findings)
     }
@@ -123,22 +118,11 @@ impl Strategy for Service {
             });
         }
         let is_deferred = tx.index().services.allocation == Allocation::Reconcile;
-        let mut warnings = Vec::new();
-        let mut allocations = Vec::new();
-        let mut released = Released::new();
+        let mut effects = Effects::default();
         let mut findings = typed::allocate_update(
             new,
             old,
-            |new, old| -> Result<(), ApiError> {
-                let requested = values_of(new);
-                released = reallocate(new, old, tx, ctx)
-                    .map_err(|error| rejected(error, new, &requested, tx, ctx))?;
-                let admitted = service_admission::check_required_pool(new, Some(old), tx, ctx);
-                warnings.extend(admitted.map_err(|error| rejected(error, new, &requested, tx, ctx))?);
-                allocations = allocations_to_log(new, Some(old), &requested, tx, ctx);
-                warnings.extend(pool_warnings(new, Some(old), &requested, tx, ctx));
-                Ok(())
-            },
+            |new, old| allocate(new, Some(old), tx, ctx).map(|all| effects = all),
             |new, old| {
                 let field_errors = if is_deferred {
                     deferred::validate_update(new, old)
@@ -151,14 +135,14 @@ impl Strategy for Service {
         )?;
         if findings.faults.is_empty() {
             resourcequota::admit(new, Some(old), tx, ctx)?;
-            findings.warnings.extend(warnings);
+            findings.warnings.extend(effects.warnings);
             if new["spec"]["type"] != old["spec"]["type"] {
                 findings.warnings.extend(load_balancer_warning(new, ctx));
             }
             if !ctx.dry_run {
-                service_log::log_releases(old, &released);
+                service_log::log_releases(old, &effects.released);
             }
-            service_log::log(&allocations);
+            service_log::log(&effects.allocations);
         }
         Ok(findings)
     }
@@ -188,86 +172,69 @@ impl Strategy for Service {
     }
 }
 
-/// Logs that a Service cannot get its values, and adds to the error who has the `requested` ones.
-fn rejected(
-    mut error: ApiError,
-    new: &ServiceObject,
-    requested: &[pools::Value],
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> ApiError {
-    if !ctx.dry_run {
-        service_log::log_rejection(new, requested, &error);
-    }
-    service_admission::name_holders(&mut error, new, requested, tx, ctx);
-    error
-}
-
-/// Allocates the cluster IPs and node ports of a new Service. `exists` is whether its name is already in use.
+/// Allocates the values that a create or an update adds, and releases those that the Service no longer needs.
 fn allocate(
     new: &mut ServiceObject,
-    exists: bool,
+    old: Option<&ServiceObject>,
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
-) -> Result<(), ApiError> {
-    service::prepare_create(new);
-    if tx.index().services.allocation == Allocation::Reconcile && !exists {
-        check_requests(None, new, tx, ctx)
-            .map_err(|error| rejection(name(new), error, || service::validate_create(new)))?;
-        drop_internal_policy(new);
-        return Ok(());
-    }
-    // A Service whose name is already in use gets placeholder values, which are enough to validate the Service. A client's dry run
-    // gets a real plan, and the dry run's transaction is discarded.
-    let options = PlanOptions { dry_run: exists };
-    let labels = namespace_labels(new, tx, ctx);
-    let (services, mut rng) = (&tx.index().services, rand::rng());
-    let (explicit, start_time) = (ExplicitValues::of(new, None), Instant::now());
-    let mut source = Chooser::new(&services.live.pools, new, &labels, now(), &mut rng);
-    let planned = services.live.ledger.plan_create_from(new, &mut source, options);
-    if !exists {
-        record_metrics(services, &explicit, &planned, start_time, ctx);
-    }
-    let plan = planned.map_err(|error| {
-        if exists {
-            status::already_exists("", "services", name(new)).into()
-        } else {
-            rejection(name(new), error, || service::validate_create(new))
+) -> Result<Effects, ApiError> {
+    let (services, namespace) = (&tx.index().services, namespace_of(new, tx, ctx));
+    let is_deferred = services.allocation == Allocation::Reconcile;
+    // As in upstream, an allocation is counted even if the request fails later.
+    let is_counted = !is_deferred && !ctx.dry_run;
+    let (requested, explicit, start_time) = (values_of(new), ExplicitValues::of(new, old), Instant::now());
+    let choose = if is_deferred { Choose::Later } else { Choose::All };
+    let admitted = match service_admission::admit(&services.live, namespace.as_deref(), (new, old), choose) {
+        Ok(admitted) => admitted,
+        Err(refusal) => {
+            if is_counted {
+                services.attempts.count_failure(&services.live.ledger, &explicit, &refusal);
+            }
+            let mut error = service_admission::error(refusal, new, old);
+            if !ctx.dry_run {
+                service_log::log_rejection(new, &requested, &error);
+            }
+            let (taken, namespace) =
+                (services.live.taken(new, old), new.metadata.namespace.as_deref().unwrap_or_default());
+            error.warnings.extend(
+                taken.iter().map(|(value, holder)| taken_warning(*value, namespace, holder.as_ref())),
+            );
+            return Err(error);
         }
-    })?;
-    stage_addresses(&plan, tx, ctx)?;
-    if !exists {
-        stage_ports(None, Some(new), tx, ctx)?;
+    };
+    let mut effects = Effects {
+        warnings: admitted.warnings.iter().map(ToString::to_string).collect(),
+        ..Effects::default()
+    };
+    if is_counted {
+        services.attempts.count_success(
+            &services.live.ledger,
+            &explicit,
+            &admitted.plan,
+            start_time.elapsed(),
+        );
+        effects.allocations =
+            service_log::allocations(&services.live, &admitted, &requested, namespace.as_deref());
     }
+    *new = admitted.service;
     drop_internal_policy(new);
-    Ok(())
+    if !is_deferred {
+        effects.released = stage_addresses(&admitted.plan, tx, ctx)?;
+        effects.released.extend(stage_ports(old, Some(new), tx, ctx)?);
+    } else if let Some(old) = old {
+        effects.released = release(old, Some(new), tx, ctx)?;
+    }
+    Ok(effects)
 }
 
-/// Allocates the values that an update adds, and releases the values that the Service no longer needs.
-fn reallocate(
-    new: &mut ServiceObject,
-    old: &ServiceObject,
-    tx: &mut Tx<'_>,
-    ctx: &Context<'_>,
-) -> Result<Released, ApiError> {
-    let labels = namespace_labels(new, tx, ctx);
-    service_update::prepare(new, old, &labels, tx, ctx);
-    if tx.index().services.allocation == Allocation::Reconcile {
-        check_requests(Some(old), new, tx, ctx)
-            .map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
-        drop_internal_policy(new);
-        return release(old, Some(new), tx, ctx);
-    }
-    let (services, mut rng) = (&tx.index().services, rand::rng());
-    let (explicit, start_time) = (ExplicitValues::of(new, Some(old)), Instant::now());
-    let mut source = Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old));
-    let planned = services.live.ledger.plan_update_from(old, new, &mut source, PlanOptions::default());
-    record_metrics(services, &explicit, &planned, start_time, ctx);
-    let plan = planned.map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
-    let mut released = stage_addresses(&plan, tx, ctx)?;
-    released.extend(stage_ports(Some(old), Some(new), tx, ctx)?);
+/// A Service whose name is already in use gets placeholder values, which are enough to validate it.
+fn fill_in_placeholders(new: &mut ServiceObject, tx: &Tx<'_>) -> Result<(), ApiError> {
+    service::prepare_create(new);
+    let planned =
+        tx.index().services.live.ledger.plan_create(new, &mut rand::rng(), PlanOptions { dry_run: true });
     drop_internal_policy(new);
-    Ok(released)
+    planned.map(drop).map_err(|_| status::already_exists("", "services", name(new)).into())
 }
 
 /// Releases the values that `old` has but `new` does not have.
@@ -286,39 +253,6 @@ fn release(
     let mut released = stage_addresses(&plan, tx, ctx)?;
     released.extend(stage_ports(Some(old), new, tx, ctx)?);
     Ok(released)
-}
-
-/// Updates the metrics of allocations and their errors. As in upstream, an allocation is counted even if the request fails later. A
-/// dry run is not counted.
-fn record_metrics(
-    services: &ServiceIndex,
-    explicit: &ExplicitValues,
-    planned: &Result<Plan, PlanError>,
-    start_time: Instant,
-    ctx: &Context<'_>,
-) {
-    let ledger = &services.live.ledger;
-    match planned {
-        _ if ctx.dry_run => {}
-        Ok(plan) => services.attempts.count_success(ledger, explicit, plan, start_time.elapsed()),
-        Err(error) => services.attempts.count_failure(ledger, explicit, error),
-    }
-}
-
-/// Returns the allocations to log if the Service turns out to be valid. With `--allocation=reconcile` the list is empty, because the
-/// allocation controller logs the allocations.
-fn allocations_to_log(
-    new: &ServiceObject,
-    old: Option<&ServiceObject>,
-    requested: &[pools::Value],
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> Vec<service_log::Allocated> {
-    let services = &tx.index().services;
-    if ctx.dry_run || services.allocation == Allocation::Reconcile {
-        return Vec::new();
-    }
-    service_log::allocations(&services.live, new, old, requested, &namespace_labels(new, tx, ctx))
 }
 
 /// Returns the warning for a LoadBalancer Service that is going to stay pending. A Service with a `loadBalancerClass` gets no
@@ -353,55 +287,8 @@ fn drop_internal_policy(service: &mut ServiceObject) {
     }
 }
 
-/// Returns the labels of a Service's namespace. Only ServicePools select by these labels, so the result is empty if there are no pools.
-pub(super) fn namespace_labels(
-    service: &ServiceObject,
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> BTreeMap<String, String> {
-    let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-    let id = ctx.registry.id("", "namespaces").filter(|_| !tx.index().services.live.pools.is_empty());
-    let stored = id.and_then(|id| tx.get(id, "", namespace));
-    let labels = stored.into_iter().flat_map(|stored| stored.labels.iter());
-    labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
-}
-
-/// Returns the ServicePool warnings for a create or update. They report:
-///
-/// - the pool rules that the Service breaks,
-/// - the reservations that the Service does not use,
-/// - the ambiguous reservations, which are matched to a port by position.
-fn pool_warnings(
-    new: &ServiceObject,
-    old: Option<&ServiceObject>,
-    requested: &[pools::Value],
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> Vec<String> {
-    let live = &tx.index().services.live;
-    let policy = Policy { pools: &live.pools, ledger: &live.ledger, now: now() };
-    let mut unused = policy.unused_reservations(new, old);
-    if tx.index().services.allocation == Allocation::Reconcile {
-        // The controller may still assign the reserved value.
-        unused.retain(|reservation| reservation.cause != UnusedCause::OtherValue);
-    }
-    let unused = unused.into_iter().map(|reservation| reservation.message);
-    let mut violations = policy.violations(new, Some(&namespace_labels(new, tx, ctx)));
-    violations.retain(|violation| old.is_none_or(|old| !values_of(old).contains(&violation.value)));
-    let ambiguous = policy.ambiguous_reservations(new, old, requested);
-    violations.iter().map(ToString::to_string).chain(unused).chain(ambiguous).collect()
-}
-
-/// Checks the values that a Service requests, and fills in its IP families. The allocation controller allocates the remaining values later.
-fn check_requests(
-    old: Option<&ServiceObject>,
-    new: &mut ServiceObject,
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> Result<(), PlanError> {
-    let (live, mut rng) = (&tx.index().services.live, rand::rng());
-    let mut source = Chooser::new(&live.pools, new, &namespace_labels(new, tx, ctx), now(), &mut rng);
-    live.ledger.check_requests(old, new, &mut source)
+pub(super) fn namespace_of(service: &ServiceObject, tx: &Tx<'_>, ctx: &Context<'_>) -> Option<Arc<Stored>> {
+    tx.get(ctx.registry.id("", "namespaces")?, "", service.metadata.namespace.as_deref()?).cloned()
 }
 
 /// Stages the creates, updates and deletes of NodePort objects for a Service that changes from `old` to `new`. An object
@@ -496,20 +383,4 @@ fn delete_endpoints(old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(
     let last = serde_json::from_slice(&endpoints.body).unwrap_or_default();
     tx.delete(id, namespace, name, last).map_err(ApiError::from)?;
     Ok(())
-}
-
-/// Returns the error for a failed plan. If the range is full and the Service is also invalid, the validation errors are reported,
-/// because the user can correct them.
-fn rejection(name: &str, error: PlanError, validate: impl FnOnce() -> FieldErrors) -> ApiError {
-    match error {
-        PlanError::Invalid(field_errors) => status::invalid("", "Service", name, field_errors).into(),
-        PlanError::Internal { message: text, .. } => {
-            let field_errors = deferred::ignore_missing_values(validate());
-            if field_errors.is_empty() {
-                ApiError::internal(&text)
-            } else {
-                status::invalid("", "Service", name, field_errors).into()
-            }
-        }
-    }
 }

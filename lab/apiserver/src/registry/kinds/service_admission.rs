@@ -1,86 +1,95 @@
-//! Two things that the webhook adds to a request for a Service: the check of the annotation `require-pool`, and the warning about who has
-//! a requested value.
+//! Admits a Service by the rules of `service_allocators`, and gives a refusal the form of kube-apiserver's errors. The lab stands for that
+//! server and the webhook together.
+
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::ServiceKey;
-use service_allocators::pools::{
-    Pools, REQUIRE_POOL, UnmetRequirement, Value, is_system_service, taken_warning, values_of,
-};
+use service_allocators::AllocationTracker;
+use service_allocators::admission::{self, Admitted, Choose, Enforcer, Refusal, Request};
+use service_allocators::plan::PriorAllocations;
+use service_allocators::pools::{Hints, REQUIRE_POOL, Value};
+use service_api::errors::{FieldError, invalid};
+use service_api::service::{self, cluster_ips, ports, spec_of};
 use service_api::status;
 
+use super::deferred;
 use crate::registry::error::ApiError;
-use crate::registry::strategy::Context;
-use crate::registry::{Tx, object};
+use crate::registry::ledger_index::now;
+use crate::registry::object;
 use crate::store::Stored;
 
-fn key_of(service: &Service) -> ServiceKey {
-    let metadata = &service.metadata;
-    ServiceKey::new(
-        metadata.namespace.as_deref().unwrap_or_default(),
-        metadata.name.as_deref().unwrap_or_default(),
-    )
-}
-
-fn unmet_requirement(
-    pools: &Pools,
-    service: &Service,
-    namespace: Option<&Stored>,
-) -> Option<UnmetRequirement> {
+pub(super) fn labels(namespace: Option<&Stored>) -> BTreeMap<String, String> {
     let labels = namespace.into_iter().flat_map(|namespace| namespace.labels.iter());
-    let labels = labels.map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    let namespace = namespace.map_or_default(|namespace| object::parse(&namespace.body));
-    pools
-        .check_required(service, Some(&labels), namespace["metadata"]["annotations"][REQUIRE_POOL].as_str())
-        .err()
+    labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// Whether the annotation `require-pool` keeps a pending Service from getting its values.
-pub(crate) fn waits_for_pool(pools: &Pools, service: &Service, namespace: Option<&Stored>) -> bool {
-    !is_system_service(&key_of(service)) && unmet_requirement(pools, service, namespace).is_some()
-}
-
-/// Rejects a request that has added a value to `new`, unless the annotations `require-pool` hold. For a system Service, returns a warning
-/// instead.
-pub(super) fn check_required_pool(
-    new: &Service,
-    old: Option<&Service>,
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) -> Result<Option<String>, ApiError> {
-    let (key, held) = (key_of(new), old.map_or_default(values_of));
-    if values_of(new).iter().all(|value| held.contains(value)) {
-        return Ok(None);
-    }
-    let namespace = ctx.registry.id("", "namespaces").and_then(|id| tx.get(id, "", key.namespace()));
-    match unmet_requirement(&tx.index().services.live.pools, new, namespace.map(AsRef::as_ref)) {
-        Some(unmet) if !is_system_service(&key) => {
-            Err(status::forbidden("", "services", key.name(), &unmet.to_string()).into())
-        }
-        unmet => Ok(unmet.map(|unmet| unmet.to_string())),
-    }
-}
-
-/// If the request failed because a value is taken, adds a warning for each of the `requested` values that another object has.
-pub(super) fn name_holders(
-    error: &mut ApiError,
-    service: &Service,
-    requested: &[Value],
-    tx: &Tx<'_>,
-    ctx: &Context<'_>,
-) {
-    if !error.to_string().contains("already allocated") {
-        return;
-    }
-    let (key, live) = (key_of(service), &tx.index().services.live);
-    let is_service = |holder: &&ServiceKey| {
-        ctx.registry
-            .id("", "services")
-            .is_some_and(|id| tx.get(id, holder.namespace(), holder.name()).is_some())
+pub(super) fn admit(
+    tracker: &AllocationTracker,
+    namespace: Option<&Stored>,
+    (new, old): (&Service, Option<&Service>),
+    choose: Choose<'_>,
+) -> Result<Admitted, Refusal> {
+    let body = namespace.map_or_default(|namespace| object::parse(&namespace.body));
+    let request = Request {
+        tracker,
+        enforcer: &Enforcer::Server,
+        new,
+        old,
+        namespace_labels: Some(&labels(namespace)),
+        required_pool: body["metadata"]["annotations"][REQUIRE_POOL].as_str(),
+        now: now(),
     };
-    for value in requested.iter().filter(|value| live.ledger.contains(**value)) {
-        let holders = live.holders_of(*value);
-        if !holders.contains(&key) {
-            error.warnings.push(taken_warning(*value, key.namespace(), holders.iter().find(is_service)));
+    admission::admit(&request, choose, &mut rand::rng())
+}
+
+/// Chooses the values that a stored Service lacks, as the allocation controller would.
+pub(crate) fn choose_missing(
+    tracker: &AllocationTracker,
+    namespace: Option<&Stored>,
+    service: &Service,
+) -> Result<Admitted, Refusal> {
+    let choose = Choose::Missing { reusable: &PriorAllocations::default(), hints: &Hints::default() };
+    admit(tracker, namespace, (service, Some(service)), choose)
+}
+
+/// The error for a refused request. If no value is free and the Service is also invalid, the validation errors are reported, because the
+/// user can correct them.
+pub(super) fn error(refusal: Refusal, new: &Service, old: Option<&Service>) -> ApiError {
+    let (name, new) =
+        (new.metadata.name.as_deref().unwrap_or_default(), admission::prepared(new, old, false));
+    let errors = match refusal {
+        Refusal::Invalid(errors) => errors,
+        Refusal::NoFreeValue { message, .. } => {
+            let errors =
+                old.map_or_else(|| service::validate_create(&new), |old| service::validate_update(&new, old));
+            let errors = deferred::ignore_missing_values(errors);
+            if errors.is_empty() {
+                return ApiError::internal(&message);
+            }
+            errors
         }
-    }
+        refusal => match refusal.value() {
+            Some(value) => vec![invalid_value(&new, value, refusal.to_string())].into(),
+            None => return status::forbidden("", "services", name, &refusal.to_string()).into(),
+        },
+    };
+    status::invalid("", "Service", name, errors).into()
+}
+
+/// The error for the field that requests `value`.
+fn invalid_value(service: &Service, value: Value, detail: String) -> FieldError {
+    let spec = spec_of(service);
+    let Value::Port(port) = value else {
+        return invalid(
+            "spec.clusterIPs",
+            cluster_ips(spec),
+            format!("failed to allocate IP {value}: {detail}"),
+        );
+    };
+    let index = ports(spec).iter().position(|entry| entry.node_port == Some(port.into()));
+    let field = index.map_or_else(
+        || "spec.healthCheckNodePort".to_owned(),
+        |index| format!("spec.ports[{index}].nodePort"),
+    );
+    invalid(field, i32::from(port), detail)
 }

@@ -1,15 +1,18 @@
 //! Logs each allocation, release and rejection of a Service's values. The log fields are the same as in the admission webhook's log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::pools::{self, Policy, Value, fields_of, object_name, values_of};
+use service_allocators::admission::Admitted;
+use service_allocators::pools::{self, Value, fields_of, object_name};
 use service_allocators::{AllocationTracker, ServiceKey};
 
+use super::service_admission::labels;
 use super::typed;
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::now;
 use crate::registry::object::meta;
+use crate::store::Stored;
 
 /// One value that a request allocates.
 pub(super) struct Allocated {
@@ -19,29 +22,22 @@ pub(super) struct Allocated {
     description: pools::Allocated,
 }
 
-/// Returns the values that `new` has but `old` did not have. `requested` lists the values that the client specified.
+/// Describes the values that a Service gains. `requested` lists the values that the client specified.
 pub(super) fn allocations(
     tracker: &AllocationTracker,
-    new: &Service,
-    old: Option<&Service>,
+    admitted: &Admitted,
     requested: &[Value],
-    namespace_labels: &BTreeMap<String, String>,
+    namespace: Option<&Stored>,
 ) -> Vec<Allocated> {
-    let metadata = &new.metadata;
-    let service = ServiceKey::new(
-        metadata.namespace.as_deref().unwrap_or_default(),
-        metadata.name.as_deref().unwrap_or_default(),
-    );
-    let previous = old.map_or_default(values_of);
-    let mut added = values_of(new);
-    added.retain(|value| !previous.contains(value));
-    let policy = Policy { pools: &tracker.pools, ledger: &tracker.ledger, now: now() };
+    let service = ServiceKey::of(&admitted.service);
     let with_context = |description: pools::Allocated| Allocated {
         service: service.clone(),
         pool: tracker.pools.pool_of(description.subject.value).map(str::to_owned),
         description,
     };
-    policy.describe(new, namespace_labels, &added, requested).into_iter().map(with_context).collect()
+    let described =
+        tracker.policy(now()).describe(&admitted.service, &labels(namespace), &admitted.added, requested);
+    described.into_iter().map(with_context).collect()
 }
 
 /// Logs one line for each value.

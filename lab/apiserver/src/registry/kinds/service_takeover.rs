@@ -7,16 +7,16 @@
 //! - IPAddress and NodePort objects that no Service uses.
 
 use serde_json::json;
-use service_allocators::plan::PriorAllocations;
-use service_allocators::pools::{Chooser, Value, values_of};
-use service_allocators::{Plan, PlanError, PortSharing, ServiceKey};
+use service_allocators::admission::{Admitted, Refusal};
+use service_allocators::pools::{Value, values_of};
+use service_allocators::{Plan, PortSharing, ServiceKey};
 use service_api::crds;
 
 use super::fields::text;
-use super::service::{namespace_labels, read, stage_addresses, stage_ports};
+use super::service::{namespace_of, read, stage_addresses, stage_ports};
 use super::{ipaddress, nodeport, service_admission, service_log};
 use crate::registry::error::ApiError;
-use crate::registry::ledger_index::{is_controller_managed, now};
+use crate::registry::ledger_index::is_controller_managed;
 use crate::registry::strategy::Context;
 use crate::registry::{Tx, object};
 use crate::store::Stored;
@@ -58,28 +58,18 @@ fn is_in_use(allocation: &serde_json::Value, tx: &Tx<'_>, ctx: &Context<'_>) -> 
 pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let mut body = object::parse(&stored.body);
     let Ok(old) = read(&body) else { return Ok(()) };
-    let (mut new, labels) = (old.clone(), namespace_labels(&old, tx, ctx));
-    let (tracker, mut rng) = (&tx.index().services.live, rand::rng());
-    let namespace = ctx.registry.id("", "namespaces").and_then(|id| tx.get(id, "", &stored.namespace));
-    if service_admission::waits_for_pool(&tracker.pools, &old, namespace.map(AsRef::as_ref)) {
-        return Ok(());
-    }
-    let mut chooser = Chooser::new(&tracker.pools, &old, &labels, now(), &mut rng);
-    let planned = tracker.ledger.plan_missing(&mut new, &PriorAllocations::default(), &mut chooser);
-    if let Err(PlanError::Internal { message: error, .. }) = planned {
-        tracing::warn!(
-            namespace = &*stored.namespace,
-            service = &*stored.name,
-            error,
-            "failed to allocate an IP address or node port, so the Service stays pending"
-        );
-    }
-    let previous = values_of(&old);
-    let added: Vec<Value> = values_of(&new).into_iter().filter(|value| !previous.contains(value)).collect();
-    if added.is_empty() {
-        return Ok(());
-    }
-    service_log::log(&service_log::allocations(tracker, &new, Some(&old), &[], &labels));
+    let (tracker, namespace) = (&tx.index().services.live, namespace_of(&old, tx, ctx));
+    let admitted = match service_admission::choose_missing(tracker, namespace.as_deref(), &old) {
+        Ok(admitted) if !admitted.added.is_empty() => admitted,
+        Err(Refusal::NoFreeValue { message: error, .. }) => {
+            let message = "failed to allocate an IP address or node port, so the Service stays pending";
+            tracing::warn!(namespace = &*stored.namespace, service = &*stored.name, error, "{message}");
+            return Ok(());
+        }
+        _ => return Ok(()),
+    };
+    service_log::log(&service_log::allocations(tracker, &admitted, &[], namespace.as_deref()));
+    let Admitted { service: new, added, .. } = admitted;
 
     let mut plan = Plan::empty(ServiceKey::new(&*stored.namespace, &*stored.name));
     for value in added {

@@ -1,12 +1,4 @@
-//! Counts the used values of a pool, and rates how full the pool is. A condition and an Event report that rating, which is a [`Level`].
-//!
-//! The lower *band* is the first part of a pool, which automatic allocation uses last.
-
-use std::collections::BTreeMap;
-
-use super::segments::Ranges;
-use super::{Kind, PoolId, Pools};
-use crate::plan::Allocations;
+//! Rates how full a pool or a range is. A condition and an Event report that rating, which is a [`Level`].
 
 /// How far below a threshold the usage must fall before that threshold is reported again, in percentage points.
 const HYSTERESIS: u128 = 5;
@@ -65,49 +57,6 @@ impl Level {
             Self::Ninety => "NinetyPercentUsed",
             Self::Full => "Full",
         }
-    }
-}
-
-/// The numbers of allocated and unallocated values of one pool, for each kind of value and each band.
-/// [`super::Availability`] also counts the values that are reserved, or are kept for the Service that released them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PoolUsage {
-    /// The pool's name.
-    pub pool: String,
-    /// For each kind, the allocated and unallocated values of the lower band, and then the same counts for the upper band.
-    pub kinds: BTreeMap<Kind, [(u64, u64); 2]>,
-}
-
-impl PoolUsage {
-    /// Used and free values of one kind, both bands together.
-    pub fn total(&self, kind: Kind) -> Option<(u64, u64)> {
-        let [lower, upper] = self.kinds.get(&kind)?;
-        Some((lower.0.saturating_add(upper.0), lower.1.saturating_add(upper.1)))
-    }
-}
-
-impl Pools {
-    /// The usage of each pool, in the order of [`Self::names`].
-    pub fn usage<'a>(&'a self, allocations: &'a Allocations) -> impl Iterator<Item = PoolUsage> + 'a {
-        self.ids().map(|id| self.pool_usage(id, allocations))
-    }
-
-    /// The usage of the pool of this name.
-    pub fn usage_of(&self, name: &str, allocations: &Allocations) -> Option<PoolUsage> {
-        Some(self.pool_usage(self.id_of(name)?, allocations))
-    }
-
-    fn pool_usage(&self, id: PoolId, allocations: &Allocations) -> PoolUsage {
-        let of_kind = |kind| Some((kind, self.band_usage(id, kind, allocations)?));
-        PoolUsage {
-            pool: self.name(id).to_owned(),
-            kinds: self.reported_kinds(id, allocations).filter_map(of_kind).collect(),
-        }
-    }
-
-    /// One item of [`PoolUsage::kinds`], or `None` if the pool has no values of this kind. Values outside `ranges` are not counted.
-    pub(super) fn band_usage(&self, id: PoolId, kind: Kind, ranges: &dyn Ranges) -> Option<[(u64, u64); 2]> {
-        self.parts.get(&kind)?.usage(id, ranges)
     }
 }
 

@@ -1,0 +1,150 @@
+//! Tests what is counted and said when values run out, and what a team is told.
+
+use rstest::rstest;
+use service_api::crds::Role;
+
+use super::*;
+use crate::ServiceKey;
+
+fn team(name: &str, first: u16, last: u16, more: &serde_json::Value) -> ServicePool {
+    let mut spec = json!({"serviceSelector": {"matchLabels": {"tier": name}}, "nodePorts": [{"firstPort": first, "lastPort": last}]});
+    spec.as_object_mut().unwrap().extend(more.as_object().cloned().unwrap());
+    pool(name, spec)
+}
+
+fn fill_shared_ports(cluster: &mut Cluster) -> (usize, String) {
+    cluster.is_member = false;
+    (0..).find_map(|count| Some((count, cluster.create(&format!("s{count}"), json!({})).err()?))).unwrap()
+}
+
+#[test]
+fn the_shared_count_is_what_services_without_a_pool_get_and_the_rejection_names_the_largest_pool() {
+    let small = json!({"exclusive": true, "priority": 1});
+    let mut pools: Vec<_> =
+        (0..3).map(|n| team(&format!("small-{n}"), 30000 + n, 30000 + n, &small)).collect();
+    pools.push(team("wide", 30000, 30049, &json!({"exclusive": true})));
+    pools.push(team(
+        "open",
+        30050,
+        30053,
+        &json!({"reservations": [{"nodePort": 30050, "namespace": "a", "name": "b"}]}),
+    ));
+    let mut cluster = Cluster::new(&pools);
+    let shared = cluster.policy().shared(Kind::Port).unwrap();
+    assert_eq!((shared.usable, shared.total_free()), (14, 13));
+
+    let (count, rejection) = fill_shared_ports(&mut cluster);
+    assert_eq!(count, 13);
+    assert!(rejection.contains("ServicePool wide withholds the most, 47 (it is exclusive)"), "{rejection}");
+    assert_eq!(cluster.policy().shared(Kind::Port).unwrap().level(Level::Normal), Level::Full);
+}
+
+#[test]
+fn a_rejection_names_a_range_that_is_allocated_only_on_request() {
+    let mut cluster = Cluster::new(&[]);
+    cluster.ledger.ports.set_range(
+        "fixed",
+        NodePortRange::new(30000, 30059).unwrap(),
+        Role::StaticOnly,
+        None,
+    );
+    assert_eq!(cluster.policy().shared(Kind::Port).unwrap().usable, 4);
+    let (_, rejection) = fill_shared_ports(&mut cluster);
+    assert!(rejection.contains("NodePortRange fixed withholds the most, 60"), "{rejection}");
+}
+
+#[rstest]
+#[case::a_pool_selects_every_service(json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}]}), false)]
+#[case::all_values_are_exclusive(json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30063}], "exclusive": true, "serviceSelector": {"matchLabels": {"a": "b"}}}), false)]
+#[case::a_pool_selects_most_services(json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}], "serviceSelector": {"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]}}), true)]
+fn shared_values_are_counted_only_if_a_service_can_need_them(
+    #[case] spec: serde_json::Value,
+    #[case] is_counted: bool,
+) {
+    assert_eq!(Cluster::new(&[pool("all", spec)]).policy().shared(Kind::Port).is_some(), is_counted);
+}
+
+#[test]
+fn a_member_is_warned_from_the_value_that_fills_its_pool_to_eighty_per_cent() {
+    let reservations = json!([{"nodePort": 30009, "namespace": "shop", "name": "owner"}]);
+    let mut cluster = Cluster::new(&[team("gold", 30000, 30009, &json!({"reservations": reservations}))]);
+    let mut warnings = Vec::new();
+    for name in ["a", "b", "c", "d", "e", "f", "g", "h", "owner"] {
+        let mut new = service(name, json!({}));
+        let plan = cluster.plan(&mut new).unwrap();
+        let membership = cluster.pools.membership_of(&new, &BTreeMap::new());
+        let given = cluster.policy().filling_warnings(membership, &values_of(&new));
+        warnings.extend(given.iter().map(|warning| format!("{name}: {warning}")));
+        cluster.commit(&plan);
+    }
+    assert_eq!(
+        warnings,
+        [
+            "g: ServicePool gold is filling: 2 of its 10 node ports are left",
+            "h: ServicePool gold is filling: 1 of its 10 node ports are left"
+        ]
+    );
+}
+
+#[rstest]
+#[case("shop", "Service shop/")]
+#[case("bank", "a Service in another namespace")]
+fn a_rejection_names_another_service_only_within_its_namespace(
+    #[case] namespace: &str,
+    #[case] mention: &str,
+) {
+    let reservations = json!([{"nodePort": 30001, "namespace": namespace, "name": "secret"}]);
+    let mut cluster = Cluster::new(&[team(
+        "gold",
+        30000,
+        30009,
+        &json!({"reservations": reservations, "coolDownSeconds": 60}),
+    )]);
+    cluster.pools.mark_released(Value::Port(30002), Some(&ServiceKey::new(namespace, "secret")), cluster.now);
+    for port in [30001, 30002] {
+        let spec = json!({"ports": [{"port": 80, "protocol": "TCP", "nodePort": port}]});
+        let rejection = cluster.create("web", spec.clone()).unwrap_err();
+        assert!(
+            rejection.contains(mention) && rejection.contains("secret") == (namespace == "shop"),
+            "{rejection}"
+        );
+        let violation = cluster.policy().violations(&service("web", spec), Some(&BTreeMap::new())).remove(0);
+        assert!(violation.full_message().contains(&format!("Service {namespace}/secret")));
+    }
+}
+
+#[test]
+fn a_pool_forgets_its_oldest_releases_but_none_that_is_cooling_down() {
+    let mut cluster =
+        Cluster::new(&[pool("all", json!({"addresses": ["10.96.0.0/16"], "coolDownSeconds": 60}))]);
+    let address = |number: u32| Value::Address(std::net::Ipv4Addr::from_bits(0x0a60_0001 + number).into());
+    for number in 0..5000 {
+        let owner = ServiceKey::new("shop", format!("s{number}"));
+        cluster.pools.mark_released(address(number), Some(&owner), Seconds::from(number / 500));
+    }
+    let mut remembered_at = |now| {
+        cluster.pools.advance(now, &cluster.ledger);
+        (0..5000).filter(|number| cluster.pools.last_owner(address(*number)).is_some()).collect::<Vec<_>>()
+    };
+    assert_eq!(remembered_at(59), Vec::from_iter(0..5000));
+    assert_eq!(remembered_at(60), Vec::from_iter(500..5000));
+    assert_eq!(remembered_at(1000), Vec::from_iter(5000 - 4096..5000));
+}
+
+#[test]
+fn an_owner_may_wait_for_a_reserved_address_that_an_unfinished_request_has() {
+    let reservations = json!([{"address": "10.96.0.129", "namespace": "shop", "name": "owner"}]);
+    let mut cluster =
+        Cluster::new(&[pool("all", json!({"addresses": ["10.96.0.128/28"], "reservations": reservations}))]);
+    let address = "10.96.0.129".parse().unwrap();
+    cluster.ledger.addresses.insert(address);
+    for unconfirmed in [vec![], vec![Value::Address(address)]] {
+        let (mut owner, hints) = (service("owner", json!({})), Hints { unconfirmed, ..Hints::default() });
+        let mut chooser =
+            Chooser::new(&cluster.pools, &owner, &BTreeMap::new(), 0, &mut cluster.rng).with_hints(&hints);
+        let error =
+            cluster.ledger.plan_create_from(&mut owner, &mut chooser, PlanOptions::default()).unwrap_err();
+        assert!(error.to_string().contains("still allocated"), "{error}");
+        assert_eq!(chooser.shortage().unwrap().pending, !hints.unconfirmed.is_empty());
+    }
+}

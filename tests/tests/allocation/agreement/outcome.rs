@@ -1,0 +1,138 @@
+//! What a decider answered, reduced to what does not depend on a random choice or on the wording.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::Service;
+use serde_json::Value;
+use service_allocators::ServiceKey;
+use service_allocators::pools::{self, Pools, fields_of, values_of};
+
+use super::script::Request;
+
+/// The rule behind a rejection, by the first phrase that its message contains.
+const RULES: [(&str, &str); 14] = [
+    ("require-pool", "a pool is required"),
+    ("but is still allocated", "the reserved value is taken"),
+    ("failed to allocate a ", "no value is free"),
+    ("is reserved for", "reserved"),
+    ("is cooling down", "cooling down"),
+    ("is exclusive to other Services", "exclusive"),
+    ("forbids fallback", "outside the pool"),
+    ("is excluded by NodePortRange", "excluded"),
+    ("already allocated", "taken"),
+    ("not in the valid range", "out of range"),
+    ("does not match the current range", "out of range"),
+    ("cannot be allocated to a Service", "out of range"),
+    ("Duplicate value", "invalid"),
+    ("Invalid value", "invalid"),
+];
+
+/// The kind of a warning. The API server's own warnings have none.
+const WARNINGS: [(&str, &str); 14] = [
+    ("is already used by", HOLDER),
+    ("NodePortOfAnother", "taken"),
+    ("require-pool", "a pool is required"),
+    ("is filling", "filling"),
+    ("which is tied to no port", "ambiguous reservation"),
+    ("the reservation of", "unused reservation"),
+    ("matches its reservations", "unused reservation"),
+    ("allows fallback", "fallback"),
+    ("is reserved for", "reserved"),
+    ("is cooling down", "cooling down"),
+    ("is exclusive to other Services", "exclusive"),
+    ("forbids fallback", "outside the pool"),
+    ("is excluded by NodePortRange", "excluded"),
+    ("already allocated", "taken"),
+];
+const HOLDER: &str = "holder";
+
+/// The Service with its values, or the message that rejects it, and the warnings.
+pub(super) struct Response {
+    pub(super) result: Result<Value, String>,
+    pub(super) warnings: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct Outcome {
+    /// Each field with the origin of its value, or the rule that rejects the request.
+    result: Result<Vec<String>, String>,
+    warnings: BTreeSet<&'static str>,
+    #[expect(dead_code, reason = "only the report of a disagreement shows it")]
+    messages: Vec<String>,
+}
+
+pub(super) fn decode(service: &Value) -> Service {
+    serde_json::from_value(service.clone()).unwrap()
+}
+
+pub(super) fn values(service: &Value) -> Vec<pools::Value> {
+    values_of(&decode(service))
+}
+
+fn classify(table: &[(&str, &'static str)], message: &str) -> Option<&'static str> {
+    table.iter().find(|(phrase, _)| message.contains(phrase)).map(|(_, class)| *class)
+}
+
+impl Outcome {
+    /// `objects` are those of the cluster before the request.
+    pub(super) fn of(response: &Response, request: &Request, objects: &[Value]) -> Self {
+        let result = match &response.result {
+            Ok(service) => Ok(origins(service, request, objects)),
+            Err(message) => Err(classify(&RULES, message).map_or_else(|| message.clone(), str::to_owned)),
+        };
+        // The webhook warns before the API server rejects a request, so only the warning about the rejection itself counts.
+        let warnings = response.warnings.iter().filter_map(|warning| classify(&WARNINGS, warning));
+        let warnings = warnings.filter(|kind| result.is_ok() || *kind == HOLDER).collect();
+        let messages = response.warnings.iter().chain(response.result.as_ref().err()).cloned().collect();
+        Self { result, warnings, messages }
+    }
+
+    fn has_result_of(&self, webhook: &Self) -> bool {
+        let is = |outcome: &Self, rule: &str| outcome.result.as_ref().is_err_and(|refused| refused == rule);
+        self.result == webhook.result
+            || (is(self, "taken") && is(webhook, "no value is free") && webhook.warnings.contains(HOLDER))
+    }
+
+    pub(super) fn agrees(&self, other: &Self) -> bool {
+        self.has_result_of(other) && self.warnings == other.warnings
+    }
+
+    pub(super) fn agrees_as_check(&self, other: &Self, request: &Request) -> bool {
+        let warns_enough = request.old.is_some() && self.warnings.is_superset(&other.warnings);
+        self.has_result_of(other) && (self.result.is_err() || warns_enough || self.warnings == other.warnings)
+    }
+
+    pub(super) fn agrees_as_controller(&self, other: &Self, request: &Request) -> bool {
+        self.has_result_of(other) && (request.old.is_some() || self.warnings == other.warnings)
+    }
+}
+
+/// Describes where each value of an admitted Service comes from. A value is named unless it was chosen at random.
+fn origins(admitted: &Value, request: &Request, objects: &[Value]) -> Vec<String> {
+    let of_kind = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
+    let pool_objects: Vec<_> =
+        of_kind("ServicePool").map(|pool| serde_json::from_value(pool.clone()).unwrap()).collect();
+    let pools = Pools::new(&pool_objects);
+    let namespace =
+        of_kind("Namespace").find(|namespace| namespace["metadata"]["name"] == request.namespace()).unwrap();
+    let labels = |object: &Value| serde_json::from_value(object["metadata"]["labels"].clone()).unwrap();
+    let membership = pools.membership(&labels(&request.new), &labels(namespace));
+    let key = ServiceKey::new(request.namespace(), request.name());
+    let cooling = pool_objects.iter().flat_map(|pool| &pool.status).flat_map(|status| &status.cooling_down);
+    let previous: Vec<_> =
+        cooling.filter(|saved| saved.service == key.to_string()).map(|saved| &saved.value).collect();
+    let origin = |value: pools::Value| {
+        let own_pool =
+            pools.names().find(|(id, _)| Some(*id) == membership.pool(value.kind())).map(|(_, name)| name);
+        match own_pool {
+            _ if values(&request.new).contains(&value) => format!("requested {value}"),
+            _ if request.old.iter().flat_map(values).any(|old| old == value) => format!("kept {value}"),
+            _ if pools.reserved_for(value) == Some(&key) => format!("reserved {value}"),
+            _ if previous.contains(&&value.to_string()) => "previous".to_owned(),
+            Some(name) if pools.pool_of(value) == own_pool => format!("pool {name}"),
+            _ => "shared".to_owned(),
+        }
+    };
+    let fields = fields_of(&decode(admitted));
+    fields.iter().map(|field| format!("{} {:?}: {}", field.field, field.ports, origin(field.value))).collect()
+}
