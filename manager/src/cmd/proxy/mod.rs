@@ -109,6 +109,9 @@ pub(super) async fn run(args: ProxyArgs) -> Result<(), CommandError> {
     let loaded = load(&args).await;
     trace::start(loaded.as_ref().map_or(&args.logging, |(resolved, _)| &resolved.logging), false, None)?;
     let (resolved, text) = loaded?;
+    if matches!(resolved.action, Action::Run) {
+        service_telemetry::stderr::start_queue();
+    }
     if !resolved.unknown.is_empty() {
         tracing::warn!(fields = resolved.unknown.join(", "), "ignoring unknown configuration fields");
     }
