@@ -45,6 +45,8 @@ pub(crate) struct KeyState {
     /// The highest resource version of our own writes. An object with this version was planned from our caches, so it cannot have newer
     /// data than they do.
     pub(crate) last_written: u64,
+    /// The version of the Endpoints object that matched our last plan from pods. It is `None` once the object belongs to the user.
+    pub(crate) planned_version: Option<u64>,
     pub(crate) repairs: Repairs,
     pub(crate) slice_events: ServiceEvents,
     /// Whether a change of one pod could change the conditions of the others in the last plan.

@@ -223,8 +223,11 @@ impl State {
             if old != new || self.keys.get(&key).is_some_and(KeyState::has_changes) {
                 publish(self, key.clone());
             }
-            if let Some(state) = self.keys.get_mut(&key).filter(|_| new.is_none()) {
-                state.service_deleted();
+            match (self.keys.get_mut(&key), old, new) {
+                (Some(state), _, None) => state.service_deleted(),
+                // A relist does not show the deletion.
+                (Some(state), Some(old), Some(new)) if old.uid != new.uid => state.is_orphaned = true,
+                _ => {}
             }
         }
         let mirror = Key::new(ControllerId::Mirrors, namespace, name);

@@ -66,11 +66,25 @@ fn selected(folder: &str) -> Vec<Case> {
 }
 
 async fn assert_pass(mut cases: Vec<Case>, concurrency: usize, assets: Option<&Path>, encoding: ContentType) {
-    if assets.is_some() {
+    if let Some(assets) = assets {
         let needs_garbage_collector =
             |case: &Case| case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
         for case in cases.extract_if(.., |case| needs_garbage_collector(case)) {
             println!("{} needs a garbage collector and runs only on the lab", case.name);
+        }
+        let version = std::process::Command::new(assets.join("kube-apiserver"))
+            .arg("--version")
+            .output()
+            .unwrap()
+            .stdout;
+        let minor: u32 = String::from_utf8(version).unwrap().split('.').nth(1).unwrap().parse().unwrap();
+        let expects_deletion =
+            |case: &mut Case| ["ep-service-deleted-custom", "mirror-service-deleted"].contains(&&*case.name);
+        for case in cases.extract_if(.., |case| minor >= 37 && expects_deletion(case)) {
+            println!(
+                "{} expects the server to delete a Service's Endpoints, which ended with Kubernetes 1.36",
+                case.name
+            );
         }
     }
     for case in &mut cases {

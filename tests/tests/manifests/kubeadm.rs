@@ -9,7 +9,7 @@ use service_tests::{
 
 use crate::chart_lookups::Shell;
 
-/// A script that runs two phases of `kubeadm init` for Kubernetes v1.34.0: one stores the configuration, and the other installs kube-proxy.
+/// A script that runs two phases of `kubeadm init` for the first release of kubeadm's minor version: one stores the configuration, and the other installs kube-proxy.
 /// The script also creates the Node and the API server's pod, because an upgrade reads them.
 const INSTALL: &str = r#"
 node=$(uname -n | tr A-Z a-z)
@@ -36,7 +36,7 @@ nodeRegistration: {criSocket: "unix:///absent"}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
-kubernetesVersion: v1.34.0
+kubernetesVersion: $(kubeadm version -o short | cut -d. -f1,2).0
 dns: {disabled: true}
 END
 done"#;
@@ -71,6 +71,8 @@ async fn kubeadm_upgrade_leaves_kube_proxy_stopped_until_it_is_enabled_again() {
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
     let shell = Shell::new(&server);
     shell.run(INSTALL).unwrap();
+    let minor = shell.run("kubeadm version -o short | cut -d. -f1,2").unwrap();
+    let [first, second, third] = [0, 1, 2].map(|patch| format!("{}.{patch}", minor.trim()));
     let configuration =
         || shell.run("kubectl -n kube-system get configmap kubeadm-config -o jsonpath={.data}").unwrap();
     let original = configuration();
@@ -80,12 +82,12 @@ async fn kubeadm_upgrade_leaves_kube_proxy_stopped_until_it_is_enabled_again() {
 
     // An upgrade changes the format of the setting that disables kube-proxy. The guide's steps must handle the new format too.
     run_guide_step(&shell, "2. Stop kube-proxy");
-    upgrade(&shell, "v1.34.1");
-    assert_kube_proxy(&shell, "v1.34.0", false);
+    upgrade(&shell, &second);
+    assert_kube_proxy(&shell, &first, false);
     run_guide_step(&shell, "2. Start kube-proxy");
-    assert_kube_proxy(&shell, "v1.34.1", true);
-    assert_eq!(configuration(), original.replace("v1.34.0", "v1.34.1"));
-    upgrade(&shell, "v1.34.2");
-    assert_kube_proxy(&shell, "v1.34.2", true);
+    assert_kube_proxy(&shell, &second, true);
+    assert_eq!(configuration(), original.replace(&first, &second));
+    upgrade(&shell, &third);
+    assert_kube_proxy(&shell, &third, true);
     server.stop().await.unwrap();
 }

@@ -42,6 +42,9 @@ enum PlannedWrite {
         desired: Desired,
     },
     Delete(EndpointsObject),
+    /// Deletes the object of a deleted Service whose successor selects no pods, unless the user has written the object since. From
+    /// Kubernetes 1.37 on, the API server does not delete it together with its Service.
+    DeleteIfUnchanged(EndpointsObject),
 }
 
 impl PlannedWrite {
@@ -152,19 +155,28 @@ impl EndpointsController {
                 old.is_some() && !index.is_undecodable(ObjectKind::Services, namespace, name);
             return old.filter(|_| state.is_orphaned).map(PlannedWrite::Delete);
         };
-        state.is_orphaned = false;
         if !service.selects_pods() {
             state.begin_plan_without_pods();
-            // The object now belongs to the user, even if it still has our label.
-            return None;
+            let is_ours = |old: &EndpointsObject| {
+                state.planned_version == Some(old.version) || state.uncertain_writes.contains(&old.digest)
+            };
+            let leftover = old.filter(|old| state.is_orphaned && is_ours(old));
+            if leftover.is_none() {
+                // The object now belongs to the user, even if it still has our label.
+                (state.is_orphaned, state.planned_version) = (false, None);
+            }
+            return leftover.map(PlannedWrite::DeleteIfUnchanged);
         }
-
+        state.is_orphaned = false;
         let pods = &index.namespace(namespace)?.pods;
         attempt.hold_back(reconcile_delay(index.pods_of(namespace, name)));
         state.begin_plan(service, pods);
         let desired = plan::of_service(index, service);
         // `plan::after` returns the updated object, or `None` if no write is needed.
-        let new = plan::after(old.as_ref(), &desired, state.trigger_time)?;
+        let Some(new) = plan::after(old.as_ref(), &desired, state.trigger_time) else {
+            state.planned_version = old.map(|old| old.version);
+            return None;
+        };
         Some(PlannedWrite::Put { old, new, desired })
     }
 
@@ -176,7 +188,9 @@ impl EndpointsController {
             PlannedWrite::Put { old: Some(old), desired, .. } => {
                 (Verb::Update, Some(old), desired.addresses())
             }
-            PlannedWrite::Delete(old) => (Verb::Delete, Some(old), (0, 0)),
+            PlannedWrite::Delete(old) | PlannedWrite::DeleteIfUnchanged(old) => {
+                (Verb::Delete, Some(old), (0, 0))
+            }
         };
         let encode = |content_type| match planned {
             PlannedWrite::Put { new, desired, .. } => requests::put(
@@ -188,7 +202,8 @@ impl EndpointsController {
                 &new.annotations,
                 &desired.subsets,
             ),
-            PlannedWrite::Delete(old) => requests::delete(namespace, name, old),
+            PlannedWrite::Delete(old) => requests::delete(namespace, name, old, false),
+            PlannedWrite::DeleteIfUnchanged(old) => requests::delete(namespace, name, old, true),
         };
         attempt.wrote_addresses(ready, not_ready);
         self.0.state.lock().key_state(key).endpoints.begin();
@@ -237,15 +252,21 @@ fn record_response(
             // The metadata comes from the response, because admission may have added to it.
             let stored = EndpointsObject::read_metadata(&metadata, &mut state.index.shared);
             let state = state.key_state(key);
-            state.last_written = stored.version;
+            (state.last_written, state.planned_version) = (stored.version, Some(stored.version));
             state.uncertain_writes.clear();
             state
                 .endpoints
                 .stored(&key.name, EndpointsObject { digest: new.digest, ready: new.ready, ..stored });
         }
         (PlannedWrite::Put { .. }, Err(RequestError::NamespaceTerminating)) => {}
+        (PlannedWrite::DeleteIfUnchanged(_), Err(RequestError::Conflict(_))) => {
+            state.key_state(key).is_orphaned = false
+        }
         // A conflict means that the name now belongs to another object.
-        (PlannedWrite::Delete(old), Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_))) => {
+        (
+            PlannedWrite::Delete(old) | PlannedWrite::DeleteIfUnchanged(old),
+            Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_)),
+        ) => {
             let state = state.key_state(key);
             state.endpoints.deleted(&key.name, old);
             state.is_orphaned = false;

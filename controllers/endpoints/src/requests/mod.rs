@@ -34,11 +34,12 @@ struct Meta<'a> {
     finalizers: &'a [Text],
 }
 
-/// The body of a delete request, with the precondition that the object has this UID.
-fn delete_body(uid: &Uid) -> Result<Vec<u8>, serde_json::Error> {
-    serde_json::to_vec(&serde_json::json!({
-        "apiVersion": "v1",
-        "kind": "DeleteOptions",
-        "preconditions": {"uid": uid},
-    }))
+/// The body of a delete request, with the precondition that the object has this UID, and this version if one is given.
+fn delete_body(uid: &Uid, version: Option<u64>) -> Result<Vec<u8>, serde_json::Error> {
+    let mut body =
+        serde_json::json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
+    if let Some(version) = version {
+        body["preconditions"]["resourceVersion"] = version.to_string().into();
+    }
+    serde_json::to_vec(&body)
 }

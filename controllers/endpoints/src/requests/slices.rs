@@ -52,7 +52,7 @@ pub fn request(
         SliceWrite::Update { new, .. } => {
             (Verb::Update, Some(&new.name), body(content_type, namespace, new, true)?)
         }
-        SliceWrite::Delete(old) => (Verb::Delete, Some(&old.name), delete_body(&old.uid)?),
+        SliceWrite::Delete(old) => (Verb::Delete, Some(&old.name), delete_body(&old.uid, None)?),
     };
     Ok(Write {
         verb,

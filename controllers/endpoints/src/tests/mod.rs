@@ -16,6 +16,7 @@ mod objects;
 mod order;
 mod packing;
 mod readers;
+mod recreated;
 mod reports;
 mod server;
 mod silent;

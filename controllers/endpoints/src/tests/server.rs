@@ -376,7 +376,12 @@ impl Sim {
             self.endpoints.get(name).map(|endpoints| &endpoints.metadata)
         };
         let body: serde_json::Value = serde_json::from_slice(&write.body).unwrap();
-        if body["preconditions"]["uid"].as_str().zip(stored).is_some_and(|(uid, stored)| uid != stored.uid) {
+        let differs = |field: &str, actual: &str| {
+            body["preconditions"][field].as_str().is_some_and(|required| required != actual)
+        };
+        if stored.is_some_and(|stored| {
+            differs("uid", &stored.uid) || differs("resourceVersion", &stored.resource_version)
+        }) {
             return Err(RequestError::Conflict(name.into()));
         }
         let stored = if is_slice {

@@ -1,5 +1,5 @@
-//! The work queue of a controller. It adds what kube's `Controller` lacks: priorities, fairness between namespaces, and reconciles of
-//! deleted objects.
+//! The work queue of a controller. kube's `Controller` runs the timers and the tasks, and this queue decides what runs when. It merges
+//! events, debounces, limits concurrency, times retries, and adds priorities, fairness between namespaces and reconciles of deleted objects.
 //!
 //! kube does not pass the reason for a trigger to the reconciler. So [`WorkQueue::track`] and [`WorkQueue::mapper`] record the urgency and
 //! the event of each key in the `Schedule`, before they hand the key to kube.

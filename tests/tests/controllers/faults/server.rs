@@ -89,6 +89,30 @@ async fn replicas_keep_working_if_the_server_cannot_decode_a_node() {
     assert!(watches[SLICE_WATCH].has_ready_addresses("web", &[]), "slices were planned without Nodes");
 }
 
+/// From Kubernetes 1.37 on, a Service's deletion leaves its Endpoints. Removing the Service from etcd has that effect on any server.
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_service_that_is_recreated_without_a_selector_loses_its_pods() {
+    let mut server = server().await;
+    let (replica, _dir) = ready_replica(&server, &server.target.url()).await;
+    publish_web(&server).await;
+    let authority = server.real_server().unwrap().etcd_address().unwrap();
+    let key = json!({"key": STANDARD.encode(format!("/registry/services/specs/{}/web", server.namespace))});
+
+    replica.signal("STOP").await.unwrap();
+    let etcd = Client::new(Target { authority, tls: None, token: None });
+    assert_eq!(etcd.call("POST", "/v3/kv/deleterange", &key).await.unwrap().1["deleted"], "1");
+    let successor = json!({"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}});
+    Namespace::of(&server).send("POST", "services", &successor).await;
+    replica.signal("CONT").await.unwrap();
+
+    let path = format!("{}/web", server.at(ENDPOINTS));
+    eventually("the deletion", async || {
+        (server.client.call("GET", &path, &Value::Null).await.unwrap().0 == 404).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
 async fn a_new_leader_does_not_send_a_list_for_each_write() {

@@ -1,0 +1,67 @@
+//! A Service that is deleted, and recreated without a selector. From Kubernetes 1.37 on, the API server leaves its Endpoints to us.
+
+use rstest::rstest;
+
+use super::objects::{endpoints, service_without_selector, sim_with_two_pods};
+use super::server::{Sim, WriteOutcome};
+
+/// The controllers see the deletion, unless their watch was down, but reconcile only after the create.
+fn recreate(sim: &mut Sim, sees_deletion: bool) {
+    if sees_deletion {
+        sim.service_deleted("web");
+    }
+    let mut successor = service_without_selector("web");
+    successor.metadata.uid = "uid-of-the-successor".into();
+    sim.service(successor);
+}
+
+#[rstest]
+fn the_successor_does_not_inherit_the_pods(
+    #[values(true, false)] sees_deletion: bool,
+    #[values(true, false)] has_restarted: bool,
+) {
+    let mut sim = sim_with_two_pods();
+    if has_restarted {
+        sim.restart();
+        sim.settle();
+    }
+    recreate(&mut sim, sees_deletion);
+    sim.settle();
+    assert!(!sim.endpoints.contains_key("web"));
+    let mut owners = sim.slices.values().flat_map(|slice| &slice.metadata.owner_references);
+    assert!(owners.all(|owner| owner.kind != "Endpoints"), "no mirror remains");
+}
+
+#[test]
+fn a_failed_deletion_is_repeated() {
+    let mut sim = sim_with_two_pods();
+    recreate(&mut sim, true);
+    sim.write_outcomes = vec![WriteOutcome::Busy; 4];
+    sim.settle();
+    assert!(!sim.endpoints.contains_key("web"));
+}
+
+#[rstest]
+fn what_the_user_has_written_since_stays(#[values(true, false)] slow_watch: bool) {
+    let mut sim = sim_with_two_pods();
+    recreate(&mut sim, true);
+    sim.slow_watch = slow_watch;
+    let mut edited = sim.endpoints["web"].clone();
+    edited.subsets = endpoints("web", &["192.0.2.9"]).subsets;
+    sim.put_endpoints_as_other_client(edited);
+    sim.settle();
+    sim.catch_up();
+    sim.settle();
+    assert_eq!(sim.endpoints_addresses("web"), ["192.0.2.9"]);
+}
+
+#[test]
+fn endpoints_that_outlived_a_selector_belong_to_the_user() {
+    let mut sim = sim_with_two_pods();
+    sim.service(service_without_selector("web"));
+    sim.settle();
+    assert_eq!(sim.endpoints_addresses("web").len(), 2);
+    recreate(&mut sim, true);
+    sim.settle();
+    assert_eq!(sim.endpoints_addresses("web").len(), 2);
+}
