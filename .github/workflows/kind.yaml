@@ -25,7 +25,7 @@ jobs:
       SCM_TEST_KIND_CLUSTER: service-controllers
       SCM_TEST_KEEP_IMAGE: "1"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       # hack/install-tools.sh cannot provide Helm and kubectl here, because conda-forge has no Kubernetes for Linux on Arm.
       - uses: azure/setup-helm@v5
@@ -39,5 +39,5 @@ jobs:
       - if: failure()
         run: kind export logs kind-logs --name "$SCM_TEST_KIND_CLUSTER"
       - if: failure()
-        uses: actions/upload-artifact@v6
+        uses: actions/upload-artifact@v7
         with: {name: "kind-logs-${{ matrix.runner }}-${{ matrix.kubernetes }}", path: kind-logs}

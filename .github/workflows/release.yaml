@@ -28,7 +28,7 @@ jobs:
     env:
       ARCHITECTURE: ${{ matrix.architecture }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - name: Check that the tag names this version
         run: |
@@ -43,7 +43,7 @@ jobs:
           # The image's binary is built on Debian 12, so it needs an older glibc than one built on this runner.
           docker cp "$(docker create "$tagged"):/service-controller-manager" "$RUNNER_TEMP"
           SCM_BINARY=$RUNNER_TEMP/service-controller-manager SCM_IMAGE=$image hack/release.sh dist
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: release-${{ matrix.architecture }}
           path: |
@@ -59,10 +59,10 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: azure/setup-helm@v5
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with: {pattern: release-*, merge-multiple: true}
       - name: Package the chart
         run: |

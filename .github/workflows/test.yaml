@@ -20,10 +20,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: mamba-org/setup-micromamba@v3
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with: {node-version: 26}
       - uses: ./.github/actions/rust
       # The runners have cgroup v2, on which the stage "cluster" cannot run. kind.yaml covers part of it.
@@ -35,7 +35,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - uses: mamba-org/setup-micromamba@v3
       - uses: ./.github/actions/rust

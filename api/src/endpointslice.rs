@@ -10,6 +10,9 @@ use crate::address::{
 use crate::errors::{
     BadValue, FieldErrors, Path, duplicate, internal, invalid, not_supported, required, too_many,
 };
+use crate::keys;
+use crate::keys::MANAGED_BY;
+use crate::keys::ZONE;
 use crate::meta::{self, Naming};
 use crate::names;
 use crate::object::Normalize;
@@ -23,10 +26,7 @@ const MAX_PORTS: usize = 20_000;
 const MAX_TOPOLOGY_LABELS: usize = 16;
 const MAX_HINTS: usize = 8;
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
-const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-const CONTROLLERS: [&str; 2] =
-    ["endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"];
+const CONTROLLERS: [&str; 2] = [keys::SLICE_MANAGER, keys::MIRROR_MANAGER];
 
 /// Fills in port names and protocols, and drops empty values.
 pub fn default(slice: &mut EndpointSlice) {
@@ -188,8 +188,8 @@ fn validate_endpoint(endpoint: &Endpoint, path: &Path) -> FieldErrors {
             errors.push(too_many(&field, topology.len(), MAX_TOPOLOGY_LABELS));
         }
         errors.extend(meta::validate_labels(Some(topology), &field));
-        if topology.contains_key(ZONE_LABEL) {
-            errors.push(internal(field.key(ZONE_LABEL), "reserved key was not removed in conversion"));
+        if topology.contains_key(ZONE) {
+            errors.push(internal(field.key(ZONE), "reserved key was not removed in conversion"));
         }
     }
     if let Some(hostname) = &endpoint.hostname {

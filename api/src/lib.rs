@@ -37,7 +37,7 @@
 //! | --- | --- |
 //! | The rules of each kind | [`service`], [`endpointslice`], [`endpoints`], [`servicecidr`], [`ipaddress`] |
 //! | NodePort, NodePortRange, ServicePool and LoadBalancerPool | [`crds`] |
-//! | Metadata, names and addresses | [`meta`], [`names`], [`address`] |
+//! | Metadata, names and addresses | [`meta`], [`names`], [`keys`], [`address`] |
 //! | Label and field selectors | [`labels`], [`fields`] |
 //! | Field errors, and the `Status` of a response | [`errors`], [`status`] |
 //!
@@ -57,6 +57,7 @@ pub mod endpointslice;
 pub mod errors;
 pub mod fields;
 pub mod ipaddress;
+pub mod keys;
 pub mod lab_nodes;
 pub mod labels;
 #[doc(hidden)]

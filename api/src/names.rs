@@ -114,7 +114,7 @@ pub fn fully_qualified_domain(name: &str) -> Option<(String, String)> {
     if name.is_empty() {
         return None;
     }
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let name = name.trim_suffix('.');
     let reject = |part: &str, messages: &[String]| Some((part.to_owned(), messages.join(",")));
     let messages = dns_subdomain(name);
     if !messages.is_empty() {

@@ -94,7 +94,7 @@ fn validate_fields(new: &mut ServiceSpec) -> FieldErrors {
 }
 
 fn reject_if_any(errors: FieldErrors) -> Result<(), FieldErrors> {
-    if errors.is_empty() { Ok(()) } else { Err(errors) }
+    errors.is_empty().ok_or(errors)
 }
 
 /// Whether an update keeps the type, policy, families and addresses of a `PreferDualStack` Service. Such an update does not convert the

@@ -160,7 +160,7 @@ impl AddressLedger {
     pub fn check_dry_run(&self, address: IpAddr) -> Result<(), AddressError> {
         let space = self.space(Family::of(address));
         let first = space.ready_prefixes().next().ok_or(AddressError::NotReady)?;
-        if space.is_usable(address) { Ok(()) } else { Err(AddressError::NotInRange(first)) }
+        space.is_usable(address).ok_or(AddressError::NotInRange(first))
     }
 
     /// Whether `address` is allocated, inside or outside the ranges.

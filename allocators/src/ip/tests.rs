@@ -316,7 +316,7 @@ struct CountingRng {
 }
 
 impl rand::rand_core::TryRng for CountingRng {
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
         self.draws += 1;

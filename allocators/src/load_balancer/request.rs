@@ -8,16 +8,14 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+pub use service_api::keys::ANNOUNCED_CONDITION;
+pub use service_api::keys::ASSIGNED_CONDITION;
 use service_api::service::{ports, spec_of};
 
 use super::pool::{Labels, Pool};
 use crate::prefix::Family;
 use crate::spec::held_addresses;
 
-/// The Service condition that says whether the Service has its addresses from a pool, or why not.
-pub const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
-/// The Service condition that says which node announces the addresses, or why no node announces them.
-pub const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
 /// This annotation lists the addresses that have already been announced on the network. A listed address is not checked for conflicts
 /// again.
 pub const ANNOUNCED_RECORD: &str = "service-control-plane.io/announced-ips";

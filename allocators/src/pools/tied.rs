@@ -192,7 +192,7 @@ impl Pools {
         let mut result = Err(EntryError::NotReserved);
         for reserved in all.filter(|reserved| reserved.pool == id) {
             let is_same = *reserved.port.get_or_insert_with(|| port.clone()) == port;
-            result = if is_same { Ok(()) } else { Err(EntryError::Repeated) };
+            result = is_same.ok_or(EntryError::Repeated);
         }
         result
     }

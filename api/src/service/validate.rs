@@ -11,6 +11,8 @@ use super::validate_cluster_ips;
 use super::validate_ports::{validate_duplicates, validate_ports};
 use crate::address::{validate_cidr, validate_endpoint_ip, validate_ip};
 use crate::errors::{BadValue, FieldErrors, Path, forbidden, invalid, not_supported, required};
+pub(super) use crate::keys::TOPOLOGY_HINTS;
+use crate::keys::TOPOLOGY_MODE;
 use crate::meta::{self, Naming};
 use crate::names;
 
@@ -18,8 +20,6 @@ const TYPES: [&str; 4] = [CLUSTER_IP, EXTERNAL_NAME, LOAD_BALANCER, NODE_PORT];
 const AFFINITIES: [&str; 2] = ["ClientIP", "None"];
 const POLICIES: [&str; 2] = [CLUSTER, LOCAL];
 const DISTRIBUTIONS: [&str; 3] = ["PreferClose", "PreferSameZone", "PreferSameNode"];
-const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
-pub(super) const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
 pub(super) const MAY_NOT_CHANGE: &str = "may not change once set";
@@ -98,7 +98,7 @@ fn validate_external_name(spec: &ServiceSpec, path: &Path) -> FieldErrors {
         }
     }
     let name = str_or_empty(spec.external_name.as_ref());
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let name = name.trim_suffix('.');
     let field = path.child("externalName");
     if name.is_empty() {
         errors.push(required(&field, ""));

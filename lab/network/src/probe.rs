@@ -189,7 +189,7 @@ async fn probe_exec(
         Ok(Ok(output)) => {
             let mut text = [output.stdout, output.stderr].concat();
             text.truncate(MAX_OUTPUT_BYTES);
-            Err(String::from_utf8_lossy(&text).into_owned())
+            Err(String::from_utf8_lossy_owned(text))
         }
     }
 }

@@ -86,7 +86,7 @@ impl LineSplitter {
 
     fn flush(&mut self) -> Option<String> {
         let line = std::mem::take(&mut self.0);
-        let text = line.strip_suffix(b"\n").unwrap_or(&line);
+        let text = line.trim_suffix(b"\n");
         (!line.is_empty()).then(|| String::from_utf8_lossy(text).into_owned())
     }
 }

@@ -25,7 +25,7 @@ pub fn run(words: &[String]) -> Result<String, String> {
     let options = Options::of(words)?;
     let body = fetch(&options)?;
     let file = match options.file.as_deref() {
-        Some("-") => return Ok(String::from_utf8_lossy(&body).into_owned()),
+        Some("-") => return Ok(String::from_utf8_lossy_owned(body)),
         Some(file) => file.to_owned(),
         None => {
             let last = options.url.path().rsplit('/').next().unwrap_or_default();

@@ -17,7 +17,7 @@ use super::upstream;
 fn one_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let (cause, rest) = text.split_once("\n\n").unwrap_or((&text, ""));
-    let cause = cause.strip_prefix("error: ").unwrap_or(cause);
+    let cause = cause.trim_prefix("error: ");
     let mut line = cause.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ");
     if let Some(tip) = rest.lines().find_map(|line| line.trim().strip_prefix("tip: ")) {
         line.extend(["; ", tip]);
@@ -70,7 +70,7 @@ fn correction(error: &clap::Error, command: &Command, words: &[&str]) -> Option<
     };
     // For `-demo`, clap reports `-d`.
     let word = words.iter().find(|word| word.starts_with(&unexpected))?;
-    let name = word.strip_prefix('-').unwrap_or(word).split('=').next()?;
+    let name = word.trim_prefix('-').split('=').next()?;
     if command.get_arguments().any(|flag| flag.get_long() == Some(name)) {
         Some(format!("did you mean '--{name}'?"))
     } else if word.starts_with('-') {

@@ -82,7 +82,7 @@ async fn compare_and_print(args: &DiffArgs) -> Result<(), CommandError> {
         // A closed pipe does not change the result.
         let _ = writeln!(io::stderr(), "compared {compared}: {}", counted(lasting.len(), "difference"));
     }
-    if lasting.is_empty() { Ok(()) } else { Err(CommandError::Differences(lasting.len())) }
+    lasting.is_empty().ok_or_else(|| CommandError::Differences(lasting.len()))
 }
 
 fn controller_set(args: &DiffArgs, registry: &mut Registry) -> ControllerSet {

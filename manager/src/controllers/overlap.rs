@@ -13,6 +13,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{ListParams, ObjectMeta};
 use kube::{Api, Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
+use service_api::keys;
 use service_controller::controller::ControllerId;
 use tokio::time::{sleep, timeout};
 
@@ -89,9 +90,9 @@ where
 }
 
 fn slice_controller(slice: &ObjectMeta) -> Option<ControllerId> {
-    match slice.labels.as_ref()?.get("endpointslice.kubernetes.io/managed-by")?.as_str() {
-        "endpointslice-controller.k8s.io" => Some(ControllerId::Slices),
-        "endpointslicemirroring-controller.k8s.io" => Some(ControllerId::Mirrors),
+    match slice.labels.as_ref()?.get(keys::MANAGED_BY)?.as_str() {
+        keys::SLICE_MANAGER => Some(ControllerId::Slices),
+        keys::MIRROR_MANAGER => Some(ControllerId::Mirrors),
         _ => None,
     }
 }

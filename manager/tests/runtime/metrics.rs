@@ -129,7 +129,7 @@ fn families(text: &str) -> BTreeMap<String, (String, String)> {
             .lines()
             .find(|line| {
                 let rest = line.strip_prefix(name);
-                let rest = rest.map(|rest| rest.strip_prefix("_bucket").unwrap_or(rest));
+                let rest = rest.map(|rest| rest.trim_prefix("_bucket"));
                 rest.is_some_and(|rest| rest.starts_with(['{', ' ']))
             })
             .unwrap_or_default();

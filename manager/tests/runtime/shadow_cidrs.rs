@@ -117,7 +117,7 @@ async fn the_cidr_controller_differs_from_upstream_only_as_documented() {
         for (i, state) in states(recorded).iter().enumerate() {
             checked += 1;
             for ((method, path), body) in attempted_writes(state.clone()).await {
-                let cidr_name = path.strip_suffix("/status").unwrap_or(&path).rsplit('/').next().unwrap();
+                let cidr_name = path.trim_suffix("/status").rsplit('/').next().unwrap();
                 let live = state.ranges.iter().find(|range| range["metadata"]["name"] == cidr_name);
                 let difference = Difference { method: &method, path: &path, body: &body, live };
                 // `name` finds the row of `docs/differences.md` that explains the write.

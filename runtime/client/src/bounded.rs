@@ -43,7 +43,6 @@ pub async fn exchange(client: &kube::Client, request: Request<Body>) -> Result<R
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use futures::stream;
     use http_body::Frame;
@@ -80,8 +79,8 @@ mod tests {
             if !sends_headers {
                 std::future::pending::<()>().await;
             }
-            let frames = stream::pending::<Result<Frame<Bytes>, Infallible>>();
-            Ok::<_, Infallible>(Response::new(StreamBody::new(frames)))
+            let frames = stream::pending::<Result<Frame<Bytes>, !>>();
+            Ok::<_, !>(Response::new(StreamBody::new(frames)))
         });
         Api::namespaced(bounded(&kube::Client::new(service, "default"), REQUEST), "default")
     }

@@ -56,7 +56,7 @@ pub mod bounded;
 pub mod cause;
 pub mod connect;
 pub mod error;
-pub mod keys;
+pub use service_api::keys;
 pub mod leadership;
 pub mod metrics;
 pub mod objects;

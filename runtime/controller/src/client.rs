@@ -267,9 +267,7 @@ mod tests {
                 let parent = request.headers().get("traceparent").map(|v| v.to_str().unwrap().to_owned());
                 seen.lock().push(parent);
                 let response = br#"{"metadata":{"name":"s","uid":"u","resourceVersion":"7"}}"#;
-                async move {
-                    Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(response.to_vec())))
-                }
+                async move { Ok::<_, !>(http::Response::new(Body::from(response.to_vec()))) }
             })
         };
         let client = kube::Client::new(service, "default");
@@ -289,7 +287,7 @@ mod tests {
     async fn a_write_fails_if_the_response_does_not_identify_the_stored_object() {
         let api_returning = |body: &'static str| {
             let service = tower::service_fn(move |_: Request<Body>| async move {
-                Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(body.as_bytes().to_vec())))
+                Ok::<_, !>(http::Response::new(Body::from(body.as_bytes().to_vec())))
             });
             KubeApi::new(kube::Client::new(service, "default"), 0.0, 0, Leadership::without_election())
         };
@@ -346,7 +344,7 @@ mod tests {
                     std::future::pending::<()>().await;
                 }
                 let body = Bytes::from_static(br#"{"metadata":{"uid":"u","resourceVersion":"7"}}"#);
-                Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(body)))
+                Ok::<_, !>(http::Response::new(Body::from(body)))
             }
         });
         kube::Client::new(service, "default")

@@ -70,7 +70,7 @@ impl Kubectl {
             let _ = stdin.write_all(input.as_bytes()).await;
         }
         let output = timeout(TIMEOUT, child.wait_with_output()).await??;
-        let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+        let text = |bytes: Vec<u8>| String::from_utf8_lossy_owned(bytes);
         Ok(Output { success: output.status.success(), out: text(output.stdout), err: text(output.stderr) })
     }
 

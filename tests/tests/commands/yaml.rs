@@ -84,7 +84,7 @@ fn every_reader_gets_back_the_values_that_kubectl_printed() {
 
         // `kubectl get` prints the same text as the items of a list.
         let item = |document: &&str| {
-            let lines = document.strip_suffix("---\n").unwrap_or(document).split_inclusive('\n');
+            let lines = document.trim_suffix("---\n").split_inclusive('\n');
             let indented: String =
                 lines.flat_map(|line| [if line == "\n" { "" } else { "  " }, line]).collect();
             indented.replacen(' ', "-", 1)

@@ -134,7 +134,7 @@ fn kind_chooses_the_node_image_unless_the_user_does(
 ) {
     let log = kind_up(&format!("{machine} KIND_NODE_IMAGE={image}"), "all 2>&1").unwrap();
     let creation = log.lines().find_map(|line| line.strip_prefix("kind create cluster --config -")).unwrap();
-    assert_eq!(creation.strip_prefix(" --image ").unwrap_or(creation), image);
+    assert_eq!(creation.trim_prefix(" --image "), image);
     assert_eq!(creation.is_empty(), image.is_empty());
     assert_eq!(log.split_once("build -t").unwrap().0.contains("warning: "), warns, "{log}");
 }

@@ -8,13 +8,11 @@ use service_allocators::ServiceKey;
 use service_allocators::pools::{Seconds, Value};
 use service_api::crds::nodeport::{NodePortSpec, PortParent, port_of};
 use service_api::crds::{self};
+pub use service_api::keys::SERVICE_UID;
 use service_client::keys;
 use service_client::text::Uid;
 use service_controller::report::trigger::Event;
 
-/// The annotation with the UID of the Service for which a record was created. Unlike a name, a UID is never reused, so a
-/// record can safely be released at any time after its Service is deleted.
-pub const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 /// The annotation with the time at which a record was last reclaimed. To *reclaim* a record is to patch it so that it stays with its
 /// Service. Setting the annotation gives the record a new version.
 pub(crate) const LAST_CLAIM: &str = "service-control-plane.io/claimed-at";

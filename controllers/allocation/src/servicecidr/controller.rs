@@ -1,6 +1,5 @@
 //! The reconciler of the ServiceCIDR controller.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -160,7 +159,7 @@ impl CidrController {
         cidr: &Arc<ServiceCidr>,
         decision: &str,
     ) -> RequestResult<()> {
-        let no_op_handler = |_| async { Ok::<_, Infallible>(Action::await_change()) };
+        let no_op_handler = |_| async { Ok::<_, !>(Action::await_change()) };
         let patch = async {
             let patched =
                 finalizer(&self.api, keys::SERVICE_CIDR_FINALIZER, Arc::clone(cidr), no_op_handler).await;

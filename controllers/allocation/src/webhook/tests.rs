@@ -488,7 +488,7 @@ fn server_without_crds() -> kube::Client {
         } else {
             json_response(200, &json!({"metadata": {"resourceVersion": "1"}, "items": []}))
         };
-        Ok::<_, std::convert::Infallible>(response)
+        Ok::<_, !>(response)
     });
     kube::Client::new(service, "default")
 }

@@ -347,7 +347,7 @@ mod tests {
                     let text = found.unwrap_or(not_found).to_string().into_bytes();
                     let response =
                         http::Response::builder().status(code).body(kube::client::Body::from(text));
-                    Ok::<_, std::convert::Infallible>(response.unwrap())
+                    Ok::<_, !>(response.unwrap())
                 }
             });
             Client::new(service, "default")

@@ -176,7 +176,7 @@ impl HealthCheck {
 
 impl HttpGet {
     fn request(self) -> Result<HttpRequest, InvalidCheck> {
-        let path = format!("/{}", self.path.strip_prefix('/').unwrap_or(&self.path));
+        let path = format!("/{}", self.path.trim_prefix('/'));
         let host = match &self.http_headers[..] {
             [] => None,
             [header] if header.name.eq_ignore_ascii_case("host") => Some(header.value.clone()),

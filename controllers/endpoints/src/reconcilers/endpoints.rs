@@ -260,7 +260,7 @@ fn record_response(
         }
         (PlannedWrite::Put { .. }, Err(RequestError::NamespaceTerminating)) => {}
         (PlannedWrite::DeleteIfUnchanged(_), Err(RequestError::Conflict(_))) => {
-            state.key_state(key).is_orphaned = false
+            state.key_state(key).is_orphaned = false;
         }
         // A conflict means that the name now belongs to another object.
         (

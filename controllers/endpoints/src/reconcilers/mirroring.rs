@@ -147,7 +147,7 @@ impl MirrorController {
     fn require_attempt_with_pods(&self, key: &Key) -> Result<(), Error> {
         let key = Key { controller: ControllerId::Slices, ..key.clone() };
         let is_attempted = self.0.state.lock().keys.get(&key).is_some_and(|state| state.has_attempted_pods);
-        if is_attempted { Ok(()) } else { Err(Error::Postponed) }
+        is_attempted.ok_or(Error::Postponed)
     }
 }
 

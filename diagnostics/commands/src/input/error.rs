@@ -89,7 +89,7 @@ impl Problem {
 pub(super) fn without_position(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());
-    without_type_names(message.strip_suffix(&position).unwrap_or(&message))
+    without_type_names(message.trim_suffix(&position))
 }
 
 /// Replaces the Rust type names in a serde error message with plain words, such as "an integer" for `i64`.

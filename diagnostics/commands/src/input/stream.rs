@@ -206,6 +206,6 @@ impl Input<'_> {
         let line = &self.buffer[self.at..self.at + length];
         self.at += length + usize::from(has_break);
         self.line += usize::from(has_break);
-        Ok((has_break || length > 0).then(|| line.strip_suffix(b"\r").unwrap_or(line)))
+        Ok((has_break || length > 0).then(|| line.trim_suffix(b"\r")))
     }
 }

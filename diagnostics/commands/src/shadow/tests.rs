@@ -95,7 +95,7 @@ async fn a_create_in_a_terminating_namespace_is_not_a_difference() {
     let server = service_fn(|request: Request<Body>| async move {
         let deleted = (request.uri().path() == "/api/v1/namespaces/old").then_some("2026-01-01T00:00:00Z");
         let body = json!({"metadata": {"deletionTimestamp": deleted}}).to_string();
-        Ok::<_, std::convert::Infallible>(Response::new(Body::from(body.into_bytes())))
+        Ok::<_, !>(Response::new(Body::from(body.into_bytes())))
     });
     let create = |namespace| Withheld {
         method: Method::POST,
@@ -124,7 +124,7 @@ fn the_namespace_of_a_write_comes_only_from_the_namespace_segment_of_its_path() 
 async fn no_write_reaches_the_server() {
     let server = service_fn(|request: Request<Body>| async move {
         assert_eq!(request.method(), Method::GET);
-        Ok::<_, std::convert::Infallible>(Response::new(Body::from(b"{}".to_vec())))
+        Ok::<_, !>(Response::new(Body::from(b"{}".to_vec())))
     });
     let differences = Arc::new(Differences::default());
     let client = differences.withhold(&Client::new(server, "default"));

@@ -26,7 +26,7 @@ impl Withheld {
         if self.method == Method::POST {
             return None;
         }
-        let path = self.path.strip_suffix("/status").unwrap_or(&self.path);
+        let path = self.path.trim_suffix("/status");
         get(client, path).await
     }
 

@@ -34,7 +34,7 @@ pub(super) type Outcome<T = String> = Result<T, Stop>;
 
 /// Fails the step unless the condition holds.
 pub(super) fn ensure(holds: bool, expected: impl Into<String>, seen: impl Into<String>) -> Outcome<()> {
-    if holds { Ok(()) } else { Err(Stop::fail(expected, seen)) }
+    holds.ok_or_else(|| Stop::fail(expected, seen))
 }
 
 /// The items with commas between them, or `none`.

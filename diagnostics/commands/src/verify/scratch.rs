@@ -4,7 +4,6 @@
 //! counts from `creationTimestamp`, which makes it independent of the clients' clocks.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::input::Query;
@@ -55,7 +54,7 @@ pub(super) fn owned_by(namespace: &Json, extra_labels: &[(String, String)]) -> J
 }
 
 /// Keeps extending the lifetime of a namespace until the future is dropped. Call this at the time when the namespace is created.
-pub(super) async fn keep_alive(api: &Api, name: &str) -> Infallible {
+pub(super) async fn keep_alive(api: &Api, name: &str) -> ! {
     let created = Instant::now();
     loop {
         sleep(RENEW_EVERY).await;

@@ -13,6 +13,7 @@ use service_allocators::load_balancer::{
 use service_allocators::pools::{Availability, Kind as ValueKind, Level};
 use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
 use service_api::crds::{self, Fill, LoadBalancerPool};
+use service_api::keys;
 
 use super::nodes::Node;
 
@@ -178,7 +179,7 @@ impl PoolObjects {
         {
             let name = service.metadata.namespace.as_deref();
             let mut namespace = labels.get(&name).copied().cloned().flatten().unwrap_or_default();
-            namespace.insert("kubernetes.io/metadata.name".to_owned(), name.unwrap_or_default().to_owned());
+            namespace.insert(keys::NAMESPACE_NAME.to_owned(), name.unwrap_or_default().to_owned());
             let assignment = allocator.plan(service, &[], &namespace, now);
             allocator.set_service(service, &assignment.addresses, now);
         }

@@ -312,7 +312,7 @@ impl Input {
                 let value = strict::parse(object.json)?;
                 let is_read =
                     value["metadata"]["name"].is_string() && self.read_stored(kind, &value, false).is_ok();
-                if is_read { Ok(()) } else { Err(error) }
+                is_read.ok_or(error)
             });
         }
         let mut value = strict::parse(object.json)?;

@@ -7,6 +7,7 @@ use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
 use serde::de::Error as _;
 use serde_json::{Error, Value};
 use service_allocators::pools::REQUIRE_POOL;
+use service_api::keys;
 use service_client::objects::MetaWire;
 
 use super::workload::{self, MAX_PODS, Workload};
@@ -39,7 +40,7 @@ impl Input {
                     labels.insert(key, value);
                 }
             }
-            labels.insert("kubernetes.io/metadata.name".to_owned(), metadata.name);
+            labels.insert(keys::NAMESPACE_NAME.to_owned(), metadata.name);
             return Ok(());
         }
         if (group, kind) == ("", "ConfigMap") {

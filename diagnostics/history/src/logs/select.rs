@@ -183,7 +183,7 @@ fn addresses(line: &Line) -> impl Iterator<Item = IpAddr> {
 
 /// A controller's name as the web UI shows it.
 fn short_name(controller: &str) -> &str {
-    controller.strip_suffix("-controller").unwrap_or(controller)
+    controller.trim_suffix("-controller")
 }
 
 /// The part of a line in which a name is searched.

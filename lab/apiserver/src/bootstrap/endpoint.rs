@@ -6,6 +6,7 @@
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use service_api::keys;
 
 use super::{new_metadata, put};
 use crate::registry::Tx;
@@ -62,7 +63,7 @@ fn repaired_copy(stored: &Value, wanted: &Value) -> Option<Value> {
 
 fn endpoints(ctx: &Context<'_>, address: SocketAddr) -> Value {
     let mut metadata = new_metadata("kubernetes", "default", ctx.now);
-    metadata["labels"] = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
+    metadata["labels"] = json!({keys::SKIP_MIRROR: "true"});
     json!({
         "apiVersion": "v1", "kind": "Endpoints", "metadata": metadata,
         "subsets": [{"addresses": [{"ip": address.ip()}], "ports": ports(address)}],
@@ -71,7 +72,7 @@ fn endpoints(ctx: &Context<'_>, address: SocketAddr) -> Value {
 
 fn slice(ctx: &Context<'_>, address: SocketAddr) -> Value {
     let mut metadata = new_metadata("kubernetes", "default", ctx.now);
-    metadata["labels"] = json!({"kubernetes.io/service-name": "kubernetes"});
+    metadata["labels"] = json!({keys::SERVICE_NAME: "kubernetes"});
     metadata["generation"] = json!(1);
     json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": metadata,

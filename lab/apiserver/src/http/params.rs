@@ -62,7 +62,7 @@ impl<'a> Query<'a> {
 }
 
 fn go_parse_int_error(text: &str) -> String {
-    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let digits = text.trim_prefix(['-', '+']);
     let numeric = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
     let detail = if numeric { "value out of range" } else { "invalid syntax" };
     format!("strconv.ParseInt: parsing {text:?}: {detail}")
@@ -89,7 +89,7 @@ pub(crate) fn decode(text: &str, plus_is_space: bool) -> Cow<'_, str> {
         }
         at += 1;
     }
-    Cow::Owned(String::from_utf8_lossy(&out).into_owned())
+    Cow::Owned(String::from_utf8_lossy_owned(out))
 }
 
 /// Options of get, list and watch.
@@ -303,5 +303,5 @@ pub(crate) fn validate_propagation(
 
 /// Returns a 422 for the request's options if there are any errors.
 pub(crate) fn reject_invalid(kind: &str, field_errors: FieldErrors) -> Result<(), ApiError> {
-    if field_errors.is_empty() { Ok(()) } else { Err(ApiError::invalid_options(kind, field_errors)) }
+    field_errors.is_empty().ok_or_else(|| ApiError::invalid_options(kind, field_errors))
 }

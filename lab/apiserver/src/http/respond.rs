@@ -237,6 +237,6 @@ fn streamed(head: &str, items: Items, objects: Vec<Arc<Stored>>) -> Response<Bod
         }
         writer.take().map(ListWriter::finish)
     });
-    let chunks = stream::iter(chunks.map(Ok::<Bytes, std::convert::Infallible>));
+    let chunks = stream::iter(chunks.map(Ok::<Bytes, !>));
     text(StatusCode::OK, content_type, Body::from_stream(chunks))
 }

@@ -96,7 +96,7 @@ pub(crate) fn watch(
     }
     let frames = stream::unfold(state, |mut state| async move {
         let chunk = state.next_chunk().await?;
-        Some((Ok::<_, std::convert::Infallible>(chunk), state))
+        Some((Ok::<_, !>(chunk), state))
     });
     Ok(respond::text(StatusCode::OK, Format::Json.content_type(), Body::from_stream(frames)))
 }

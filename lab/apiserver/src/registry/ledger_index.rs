@@ -17,6 +17,7 @@ use serde_json::Value;
 use service_allocators::pools::Seconds;
 use service_allocators::{AllocationTracker, ClusterFamilies, PortLedger, RangeUsage, ServiceKey};
 use service_api::crds;
+use service_api::keys::SERVICE_UID;
 use smallvec::SmallVec;
 
 use super::Registry;
@@ -27,9 +28,6 @@ use crate::store::{Index, ObjectChange, ResourceId};
 /// The type of a condition on the default ServiceCIDR and the default NodePortRange. The condition is false while the stored range
 /// differs from the server's flag.
 pub(crate) const CONSISTENT: &str = "Consistent";
-
-/// This annotation marks an IPAddress or NodePort object as managed by the allocation controller.
-const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 
 /// All indexes that the lab derives from its objects.
 pub struct LabIndex {

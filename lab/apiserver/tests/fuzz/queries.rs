@@ -70,7 +70,7 @@ pub(crate) fn continue_token(rng: &mut StdRng) -> Vec<u8> {
     let text = if rng.random_bool(0.9) {
         URL_SAFE_NO_PAD.encode(inner)
     } else {
-        String::from_utf8_lossy(&inner).into_owned()
+        String::from_utf8_lossy_owned(inner)
     };
     let encoded = maybe_corrupt(rng, text);
     truncate_input([b"limit=1&continue=".to_vec(), escaped(&encoded)].concat())

@@ -91,7 +91,7 @@ pub(super) fn check(expected: &'static KindSchema, declared: &DeclaredKind) -> R
         list.iter().any(|(g, v, kinds)| g == group && v == version && kinds.split(' ').any(|k| k == kind))
     };
     // A list kind counts as registered if the kind of its items is registered.
-    let item = kind.strip_suffix("List").unwrap_or(kind);
+    let item = kind.trim_suffix("List");
     let is_registered = schema::find(group, version, item).is_some()
         || is_listed(OTHER_UPSTREAM_KINDS, item)
         || is_listed(OLDER_VERSIONS, item);

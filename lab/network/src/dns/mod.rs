@@ -30,6 +30,7 @@ use tokio::{
 };
 
 use names::{LookupResult, QueryTarget};
+use service_api::keys;
 
 pub(crate) use names::resolv_conf;
 
@@ -68,7 +69,7 @@ pub(crate) fn publish(
     ignore_already_exists(local.create(SERVICES, NAMESPACE, &service))?;
     for ip in addresses {
         let (kind, suffix) = if ip.is_ipv4() { ("IPv4", "v4") } else { ("IPv6", "v6") };
-        let labels = json!({"kubernetes.io/service-name": NAME, "endpointslice.kubernetes.io/managed-by": "lab-network"});
+        let labels = json!({keys::SERVICE_NAME: NAME, keys::MANAGED_BY: "lab-network"});
         let slice = json!({"metadata": {"name": format!("{NAME}-{suffix}"), "namespace": NAMESPACE, "labels": labels},
             "addressType": kind, "ports": [{"name": "dns", "port": PORT, "protocol": "UDP"},
             {"name": "dns-tcp", "port": PORT, "protocol": "TCP"}],

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use service_api::keys;
+use service_api::keys::MANAGED_BY;
 use thiserror::Error;
 
 pub use self::load_balancer::LoadBalancers;
@@ -33,8 +35,6 @@ const NAMESPACE: &str = "demo";
 const NAMESPACES: GroupResource = ("", "namespaces");
 const SERVICES: GroupResource = ("", "services");
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
-/// The label that names the manager of a slice.
-const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// How long the demo waits for allocations, pods or endpoints before it continues without them.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -254,9 +254,7 @@ impl Demo {
     fn explain_missing_endpoints(&self, out: &mut impl Write) -> Result<(), DemoError> {
         let slices = self.local.list(SLICES, Some(NAMESPACE));
         let has_managed_slices = slices.iter().any(|slice| {
-            slice
-                .pointer("/metadata/labels")
-                .is_some_and(|labels| labels[MANAGED_BY] == "endpointslice-controller.k8s.io")
+            slice.pointer("/metadata/labels").is_some_and(|labels| labels[MANAGED_BY] == keys::SLICE_MANAGER)
         });
         if !has_managed_slices {
             let text = "No EndpointSlice controller runs here, so the Services have no endpoints.";
@@ -382,9 +380,7 @@ fn endpoints_of<'a>(slices: &'a [Value], service: &'static str) -> impl Iterator
     slices
         .iter()
         .filter(move |slice| {
-            slice
-                .pointer("/metadata/labels")
-                .is_some_and(|labels| labels["kubernetes.io/service-name"] == service)
+            slice.pointer("/metadata/labels").is_some_and(|labels| labels[keys::SERVICE_NAME] == service)
         })
         .flat_map(|slice| slice["endpoints"].as_array().into_iter().flatten())
 }

@@ -2,6 +2,7 @@
 
 use ipnet::IpNet;
 use serde_json::{Value, json};
+use service_api::keys;
 
 fn labels(name: &str) -> Value {
     json!({"app.kubernetes.io/name": name, "app.kubernetes.io/instance": name})
@@ -100,7 +101,7 @@ pub(super) fn legacy_slice(ipv6: bool) -> Value {
     };
     json!({
         "metadata": {"name": "legacy-api-1", "labels": {
-            "kubernetes.io/service-name": "legacy-api", "endpointslice.kubernetes.io/managed-by": "demo.example.com",
+            keys::SERVICE_NAME: "legacy-api", keys::MANAGED_BY: "demo.example.com",
         }},
         "addressType": family,
         "endpoints": addresses.map(|address| json!({"addresses": [address], "conditions": {"ready": true}})),

@@ -10,6 +10,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use service_api::address::Family;
+pub(crate) use service_api::keys::ZONE;
 use service_api::lab_nodes::SIMULATED;
 use thiserror::Error;
 
@@ -21,8 +22,6 @@ const FIRST_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x
 /// The annotation that records which zone `--zones` assigned to the node. If the zone label differs from the flag at a later start, the
 /// annotation shows whether the flag changed or a user edited the label.
 pub(crate) const GIVEN_ZONE: &str = "lab.service-controller-manager.io/zone";
-/// The label with a node's zone.
-pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
 /// The offset of the first pod address in each of a node's ranges, and the number of pod addresses. Pod addresses exclude the network
 /// address, the first address (the gateway) and the broadcast address.
 const POD_OFFSETS: (u32, u32) = (2, 253);

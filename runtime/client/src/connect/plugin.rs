@@ -107,7 +107,7 @@ pub(super) fn run(exec: &ExecConfig) -> Result<Credentials, PluginError> {
                 hint: exec.install_hint.clone().unwrap_or_default(),
             })?;
     if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        let stderr = String::from_utf8_lossy_owned(output.stderr);
         return Err(PluginError::Failed { status: output.status, stderr });
     }
     Credentials::parse(&output.stdout).ok_or(PluginError::Output)

@@ -94,7 +94,7 @@ fn matches_host(entry: &str, host: &str, port: u16) -> bool {
     if let (Ok(listed), Ok(address)) = (name.parse::<IpAddr>(), host.parse::<IpAddr>()) {
         return listed.to_canonical() == address.to_canonical();
     }
-    let without_wildcard = name.strip_prefix('*').unwrap_or(name);
+    let without_wildcard = name.trim_prefix('*');
     if let Some(domain) = without_wildcard.strip_prefix('.') {
         return host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
     }

@@ -130,7 +130,7 @@ fn replacement_for(time: &str) -> Option<String> {
     if time.parse::<Timestamp>().is_ok() {
         return None;
     }
-    let (year, _) = time.strip_prefix('-').unwrap_or(time).split_once('-')?;
+    let (year, _) = time.trim_prefix('-').split_once('-')?;
     let year: u64 = year.parse().ok()?;
     if time.starts_with('-') {
         return Some(ZERO_TIME.to_owned());

@@ -1,6 +1,5 @@
 //! Runs a [`Reconciler`] on kube-runtime's `Controller`. Every controller is run by the same function, `run`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,7 +115,7 @@ pub(crate) async fn run(
 async fn handle_wakeup<R: Reconciler>(
     stored: Arc<Placeholder>,
     context: Arc<Context<R>>,
-) -> Result<Action, Infallible> {
+) -> Result<Action, !> {
     let key = ObjectName::of(&stored.metadata);
     let requeue_after = match context.queue.update(|schedule, now| schedule.start(&key, now)) {
         WakeAction::Wait => None,

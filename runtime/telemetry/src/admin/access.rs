@@ -237,9 +237,7 @@ mod tests {
                     json!({"allowed": allowed, "reason": if allowed { "by the role" } else { "" }})
                 };
                 let response = json!({"metadata": {}, "spec": spec, "status": status});
-                Ok::<_, std::convert::Infallible>(Response::new(Body::from(
-                    response.to_string().into_bytes(),
-                )))
+                Ok::<_, !>(Response::new(Body::from(response.to_string().into_bytes())))
             }
         });
         Client::new(service, "default")
@@ -292,9 +290,7 @@ mod tests {
     async fn requests_are_denied_with_a_reason_if_the_review_apis_are_missing() {
         let service = service_fn(|_: Request<Body>| async {
             let body = r#"{"kind":"Status","status":"Failure","reason":"NotFound","code":404,"message":"the server could not find the requested resource"}"#;
-            Ok::<_, std::convert::Infallible>(
-                Response::builder().status(404).body(Body::from(body.as_bytes().to_vec())).unwrap(),
-            )
+            Ok::<_, !>(Response::builder().status(404).body(Body::from(body.as_bytes().to_vec())).unwrap())
         });
         let access = Access::new(Client::new(service, "default"), Vec::new());
         let message = check(&access, &Method::GET, "/metrics", Some("any")).await.unwrap_err();

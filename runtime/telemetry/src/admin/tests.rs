@@ -31,7 +31,7 @@ async fn get(address: SocketAddr, path: &str) -> String {
 async fn bind_port(ip: &str, open: &str) -> (Bound, AdminState) {
     let not_found_server = service_fn(|_: Request<Body>| async {
         let body = Bytes::from_static(br#"{"kind":"Status","code":404,"reason":"NotFound"}"#);
-        Ok::<_, std::convert::Infallible>(Response::builder().status(404).body(Body::from(body)).unwrap())
+        Ok::<_, !>(Response::builder().status(404).body(Body::from(body)).unwrap())
     });
     let open = open.split(',').map(|path| path.parse().unwrap()).collect();
     let state = AdminState {

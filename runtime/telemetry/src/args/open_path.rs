@@ -18,7 +18,7 @@ impl FromStr for OpenPath {
     type Err = OpenPathError;
 
     fn from_str(text: &str) -> Result<Self, OpenPathError> {
-        let bare = text.strip_suffix('*').unwrap_or(text);
+        let bare = text.trim_suffix('*');
         if bare.contains('*') || !text.starts_with('/') {
             return Err(OpenPathError(text.to_owned()));
         }

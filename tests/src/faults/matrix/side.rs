@@ -1,7 +1,6 @@
 //! Each *cell* (a case of the fault matrix benchmark) compares two controller managers, which are called its *sides*. This module manages
 //! a side's namespace, its process, and the changes that the side has to publish.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -110,7 +109,7 @@ fn spawn(program: &Program, namespace: &str, dir: &Path, exits: usize) -> Result
 
 impl Manager {
     /// Counts the exits of the process and restarts it. Returns only if a restart fails.
-    pub(super) async fn supervise(&mut self) -> Result<Infallible, MatrixError> {
+    pub(super) async fn supervise(&mut self) -> Result<!, MatrixError> {
         loop {
             sleep(EXIT_CHECK_INTERVAL).await;
             if self.process.check_running().is_err() {

@@ -2,6 +2,7 @@
 
 use foldhash::HashMap;
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION, condition};
+use service_api::keys::SCHEDULER;
 use service_client::keys::PROXY_NAME;
 use service_client::objects::IntOrText;
 
@@ -17,7 +18,6 @@ use crate::words::listed;
 
 /// How long a cloud provider may take to create a load balancer.
 const PROVISIONING_SECONDS: i64 = 600;
-const SCHEDULER: &str = "service-control-plane.io/scheduler";
 const ANNOUNCER_REASONS: &str = "AddressConflict AnnouncerDegraded NoAdvertisement NoAnnouncer NoEligibleNode \
     NoInterface NoLocalEndpoint";
 const ASSIGNMENT_REASONS: &str = "AddressExcluded AddressInUse AddressReserved InvalidRequest NoPool NotSelected \

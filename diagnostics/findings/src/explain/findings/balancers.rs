@@ -14,6 +14,8 @@ use service_allocators::load_balancer::{
     condition, explain_single_family, ingress, is_load_balancer, is_served, recorded_pools,
     virtual_addresses,
 };
+use service_api::keys;
+use service_api::keys::EXCLUDE_FROM_LOAD_BALANCERS;
 
 use super::absence::{Absent, adjust_severity};
 use crate::explain::code::Code;
@@ -24,8 +26,6 @@ use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{AddressSummary, Origin};
 use crate::explain::snapshot::Snapshot;
 use crate::words::listed;
-
-const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// The load balancer pools of a snapshot, and the addresses that they would assign once the snapshot's manifests are applied.
 pub(crate) struct Balancers<'a> {
@@ -51,7 +51,7 @@ impl<'a> Balancers<'a> {
             let is_managed =
                 condition(service, ASSIGNED_CONDITION).is_some() || (is_served(service, None) && !is_foreign);
             if is_managed && (related.has_pool_manifests || related.changed.contains(key)) {
-                let name_only = || [("kubernetes.io/metadata.name".to_owned(), key.0.clone())].into();
+                let name_only = || [(keys::NAMESPACE_NAME.to_owned(), key.0.clone())].into();
                 let namespace = related.namespace_labels.get(&key.0).cloned().unwrap_or_else(name_only);
                 let assignment = allocator.plan(service, &current_addresses, &namespace, now);
                 allocator.set_service(service, &assignment.addresses, now);
@@ -192,7 +192,8 @@ impl<'a> Balancers<'a> {
                     .or_else(|| self.check_degraded_announcer(key, &stored.message));
             }
             let is_expected = has_bgp && stored.reason == "NoAdvertisement";
-            let excluded = self.excluded_nodes().filter(|_| !stored.message.contains(EXCLUDE_LABEL));
+            let excluded =
+                self.excluded_nodes().filter(|_| !stored.message.contains(EXCLUDE_FROM_LOAD_BALANCERS));
             let message = format!(
                 "The condition Announced is false ({}): {}.{}",
                 stored.reason,
@@ -251,16 +252,18 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Returns a sentence that lists the nodes with the label `EXCLUDE_LABEL`. Such nodes announce no addresses. kubeadm sets the label on
+    /// Returns a sentence that lists the nodes with the label `EXCLUDE_FROM_LOAD_BALANCERS`. Such nodes announce no addresses. kubeadm sets the label on
     /// control plane nodes.
     fn excluded_nodes(&self) -> Option<String> {
         let nodes = self.snapshot.related.pools.nodes.iter();
         let names = listed(
-            nodes.filter(|(_, node)| node.metadata.labels.contains_key(EXCLUDE_LABEL)).map(|(name, _)| name),
+            nodes
+                .filter(|(_, node)| node.metadata.labels.contains_key(EXCLUDE_FROM_LOAD_BALANCERS))
+                .map(|(name, _)| name),
         );
         (!names.is_empty()).then(|| {
             format!(
-                " Nodes with the label {EXCLUDE_LABEL} are not eligible without --ignore-exclude-lb: {names}."
+                " Nodes with the label {EXCLUDE_FROM_LOAD_BALANCERS} are not eligible without --ignore-exclude-lb: {names}."
             )
         })
     }
@@ -306,9 +309,9 @@ impl<'a> Balancers<'a> {
                 is_load_balancer_pool,
             ))
         } else {
-            selected.all(|node| node.contains_key(EXCLUDE_LABEL)).then(|| {
+            selected.all(|node| node.contains_key(EXCLUDE_FROM_LOAD_BALANCERS)).then(|| {
                 let explanation = format!(
-                    "every node that {pool} may use has the label {EXCLUDE_LABEL}; remove it, or pass --ignore-exclude-lb"
+                    "every node that {pool} may use has the label {EXCLUDE_FROM_LOAD_BALANCERS}; remove it, or pass --ignore-exclude-lb"
                 );
                 not_announced(subject, "NoEligibleNode", &explanation, false)
             })

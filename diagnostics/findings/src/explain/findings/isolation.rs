@@ -3,6 +3,7 @@
 use foldhash::HashMap;
 use k8s_openapi::api::networking::v1::NetworkPolicyPort;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use service_api::keys::NAMESPACE_NAME;
 use service_api::labels::Selector;
 use service_endpoints::cache::{NamedPort, Protocol};
 
@@ -12,8 +13,6 @@ use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::related::{Peer, Policy, Related, Rule, selects};
 use crate::words::listed;
-
-const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// The policies with their names, indexed by namespace and [`Policy::label`].
 pub(super) type Policies<'a> = HashMap<(&'a str, Option<(&'a str, &'a str)>), Vec<(&'a str, &'a Policy)>>;
@@ -208,7 +207,7 @@ fn may_match(related: &Related, peer: &Peer, policy_namespace: &str, app: &Appli
         (None, _) => peer.pods.is_none() || policy_namespace == namespace,
         (Some(selector), Some(labels)) => selector.matches(labels),
         (Some(selector), None) => {
-            selector.requirements.iter().all(|term| term.key != NAME_LABEL || term.holds(Some(namespace)))
+            selector.requirements.iter().all(|term| term.key != NAMESPACE_NAME || term.holds(Some(namespace)))
         }
     };
     in_namespace && peer.pods.as_ref().is_none_or(|pods| selects(pods, app.labels))

@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 use service_allocators::ServiceKey;
 use service_api::address::Family;
 use service_api::ipaddress;
+use service_api::keys::IP_FAMILY;
+use service_api::keys::IPADDRESS_MANAGED_BY;
+pub(crate) use service_api::keys::IPADDRESS_MANAGER as MANAGER;
 
 use super::fields::text;
 use super::typed;
@@ -20,10 +23,6 @@ use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
 
 pub(crate) const GROUP: &str = "networking.k8s.io";
 pub(crate) const RESOURCE: &str = "ipaddresses";
-const FAMILY_LABEL: &str = "ipaddress.kubernetes.io/ip-family";
-const MANAGER_LABEL: &str = "ipaddress.kubernetes.io/managed-by";
-/// The `managed-by` label value of the IPAddress objects of Services.
-pub(crate) const MANAGER: &str = "ipallocator.k8s.io";
 
 /// The rules of IPAddress.
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,13 +91,13 @@ pub(crate) fn object(address: IpAddr, family: Family, namespace: &str, name: &st
             "name": address.to_string(),
             "uid": uuid::Uuid::new_v4().to_string(),
             "creationTimestamp": now,
-            "labels": {FAMILY_LABEL: family.as_str(), MANAGER_LABEL: MANAGER},
+            "labels": {IP_FAMILY: family.as_str(), IPADDRESS_MANAGED_BY: MANAGER},
             "managedFields": [{
                 "manager": "kube-apiserver", "operation": "Update", "apiVersion": "networking.k8s.io/v1", "time": now,
                 "fieldsType": "FieldsV1",
                 "fieldsV1": {
                     "f:metadata": {"f:labels": {
-                        ".": {}, format!("f:{FAMILY_LABEL}"): {}, format!("f:{MANAGER_LABEL}"): {},
+                        ".": {}, format!("f:{IP_FAMILY}"): {}, format!("f:{IPADDRESS_MANAGED_BY}"): {},
                     }},
                     "f:spec": {"f:parentRef": {".": {}, "f:name": {}, "f:namespace": {}, "f:resource": {}}},
                 },
@@ -125,7 +124,7 @@ pub(crate) fn has_service_parent(address: &Value) -> bool {
 pub(crate) fn is_managed(address: &Value) -> bool {
     address
         .pointer("/metadata/labels")
-        .and_then(|labels| labels.get(MANAGER_LABEL))
+        .and_then(|labels| labels.get(IPADDRESS_MANAGED_BY))
         .is_some_and(|by| by == MANAGER)
 }
 
@@ -137,7 +136,7 @@ mod tests {
     fn the_object_names_its_service_as_parent() {
         let object = object("fd00::9".parse().unwrap(), Family::V6, "shop", "web", Timestamp::UNIX_EPOCH);
         assert_eq!(object["metadata"]["name"], json!("fd00::9"));
-        assert_eq!(object["metadata"]["labels"][FAMILY_LABEL], json!("IPv6"));
+        assert_eq!(object["metadata"]["labels"][IP_FAMILY], json!("IPv6"));
         assert!(belongs_to(&object, "shop", "web") && is_managed(&object));
         assert!(!belongs_to(&object, "shop", "other"));
     }

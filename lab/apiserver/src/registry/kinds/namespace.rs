@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use service_api::errors::{self, BadValue, FieldError, FieldErrors, Path};
+use service_api::keys::NAMESPACE_NAME;
 use service_api::meta::{Naming, validate_finalizer_name};
 use service_api::status;
 
@@ -12,8 +13,6 @@ use crate::registry::strategy::{Strategy, Subresource};
 
 /// The finalizer in `spec` that the namespace controller removes last.
 pub(crate) const FINALIZER: &str = "kubernetes";
-/// The label that carries a namespace's own name.
-const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// Namespaces that cannot be deleted.
 const UNDELETABLE: [&str; 3] = ["default", "kube-system", "kube-public"];
 
@@ -134,7 +133,7 @@ fn label_with_name(obj: &mut Value) {
         return;
     }
     if let Some(labels) = object_at(obj, &["metadata", "labels"]) {
-        labels.insert(NAME_LABEL.to_owned(), json!(name));
+        labels.insert(NAMESPACE_NAME.to_owned(), json!(name));
     }
 }
 
@@ -151,7 +150,7 @@ mod tests {
         Namespace.prepare_create(&mut object);
         assert_eq!(
             object,
-            json!({"metadata": {"name": "shop", "labels": {NAME_LABEL: "shop"}},
+            json!({"metadata": {"name": "shop", "labels": {NAMESPACE_NAME: "shop"}},
                 "spec": {"finalizers": ["kubernetes"]}, "status": {"phase": "Active"}})
         );
         assert!(Namespace.holds_deletion(&object));

@@ -1,12 +1,13 @@
 //! Copies a node's topology labels to its pods, like upstream's `PodTopologyLabels` admission plugin.
 
 use serde_json::Value;
+use service_api::keys;
 
 use super::fields::object_at;
 use crate::registry::{Registry, Tx};
 
 /// The node labels that are copied.
-const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
+const LABELS: [&str; 2] = ["topology.kubernetes.io/region", keys::ZONE];
 
 /// Copies the topology labels of `node` to the pod, overwriting the pod's own values. Does nothing if the node does not exist.
 pub(in crate::registry) fn copy_labels(pod: &mut Value, node: &str, tx: &Tx<'_>, registry: &Registry) {

@@ -4,7 +4,6 @@
 //! type, the missing time is represented as in Go: as the first instant of year 1.
 
 use std::borrow::Cow;
-use std::convert::Infallible;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -88,7 +87,7 @@ pub(super) fn check_create<T: DeserializeOwned + Serialize>(
 ) -> Findings {
     let prepare = |new: &mut T| {
         prepare(new);
-        Ok::<(), Infallible>(())
+        Ok::<(), !>(())
     };
     match allocate_create(object, prepare, validator) {
         Ok(findings) => findings,
@@ -124,7 +123,7 @@ pub(super) fn check_update<T: DeserializeOwned + Serialize>(
 ) -> Findings {
     let prepare = |new: &mut T, old: &T| {
         prepare(new, old);
-        Ok::<(), Infallible>(())
+        Ok::<(), !>(())
     };
     match allocate_update(new, old, prepare, validator) {
         Ok(findings) => findings,

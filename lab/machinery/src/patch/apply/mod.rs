@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::{Map, Value};
+use service_api::keys::LAST_APPLIED;
 use service_api::status;
 
 use super::{PatchFieldError, structured, user_error};
@@ -15,8 +16,6 @@ use crate::schema::KindSchema;
 
 /// A placeholder manager. If an object has no `managedFields`, an apply first makes this manager the owner of the existing fields.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
-/// The annotation in which client-side apply stores the applied configuration.
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The field manager, target and options of an apply request.
 #[derive(Clone, Copy, Debug)]

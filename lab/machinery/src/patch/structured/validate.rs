@@ -27,7 +27,7 @@ pub(in crate::patch) fn validate(
             None => errors.push(&path, INVALID, UNDECLARED),
         }
     }
-    if errors.0.is_empty() { Ok(()) } else { Err(errors.0) }
+    errors.0.is_empty().ok_or(errors.0)
 }
 
 const UNDECLARED: &str = "field not declared in schema";
@@ -89,7 +89,7 @@ impl SchemaErrors {
         match self.0.len() {
             ..MAX_ERRORS => {
                 let field = path.text();
-                let field = field.strip_prefix('.').unwrap_or(&field).to_owned();
+                let field = field.trim_prefix('.').to_owned();
                 self.0.push(PatchFieldError { field, reason, detail: cut(detail).to_string() });
             }
             MAX_ERRORS => {

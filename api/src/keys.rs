@@ -1,4 +1,4 @@
-//! The label, annotation and manager names that the controllers read and write.
+//! The names of labels, annotations, conditions and managers that several components read or write.
 //!
 //! This module defines only the names, and does not interpret their values.
 
@@ -49,6 +49,18 @@ pub const IPADDRESS_MANAGER: &str = "ipallocator.k8s.io";
 pub const IP_FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 /// Annotation of an Event: the ID of the reconcile that emitted it, which also appears in the log.
 pub const RECONCILE_ID: &str = "service-control-plane.io/reconcile-id";
+/// Annotation of an `IPAddress` or a `NodePort` that the allocation controller made: the UID of its Service.
+pub const SERVICE_UID: &str = "service-control-plane.io/service-uid";
+/// Annotation of a Service: how the proxy chooses among its endpoints.
+pub const SCHEDULER: &str = "service-control-plane.io/scheduler";
+/// Condition of a Service: whether it has its addresses from a load balancer pool, or why not.
+pub const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
+/// Condition of a Service: which node announces its load balancer addresses, or why none does.
+pub const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
+/// Label of a node that announces no load balancer address.
+pub const EXCLUDE_FROM_LOAD_BALANCERS: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// Label of a Namespace: its name.
+pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 /// Reason of an Event: its Node neither renews its Lease nor answers.
 pub const NODE_SILENT: &str = "NodeSilent";
 /// Reason of an Event: its Node is no longer silent.
