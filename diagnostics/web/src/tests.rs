@@ -1,7 +1,6 @@
 //! Tests the web UI from a browser's perspective, against a fake API server that has only one Service.
 
 use std::{
-    convert::Infallible,
     sync::Arc,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
@@ -81,7 +80,7 @@ fn respond(request: &Request<ClientBody>, requests: &Arc<Requests>) -> Response<
         _ if query.contains("watch=true") => {
             requests.watches.fetch_add(1, Relaxed);
             let open = OpenWatch(Arc::clone(requests));
-            let idle_stream = stream::pending::<Result<http_body::Frame<Bytes>, Infallible>>();
+            let idle_stream = stream::pending::<Result<http_body::Frame<Bytes>, !>>();
             let idle_stream = idle_stream.map(move |frame| {
                 // The closure owns `open`, so the watch counts as open until the stream is dropped.
                 let _ = &open;
@@ -110,7 +109,7 @@ fn web_ui() -> (WebUi, Arc<Requests>) {
     let server_requests = Arc::clone(&requests);
     let server = service_fn(move |request: Request<ClientBody>| {
         let response = respond(&request, &server_requests);
-        async move { Ok::<_, Infallible>(response) }
+        async move { Ok::<_, !>(response) }
     });
     let settings = Settings {
         title: "a \"test\"".to_owned(),
