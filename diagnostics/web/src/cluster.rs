@@ -20,7 +20,7 @@ use service_client::watch::stream::WatchEvent;
 use service_findings::ranges::Input;
 
 use crate::rows::{self, Slice, row};
-use crate::tables::Tables;
+use crate::tables::{State, Tables};
 
 type Event<K> = WatchEvent<Lenient<K>>;
 
@@ -123,7 +123,22 @@ impl Cached for EndpointSlice {
 }
 
 impl Cluster {
+    pub(crate) fn set_state(&mut self, kind: ObjectKind, state: State) {
+        let ends_wait = kind == ObjectKind::Slices && self.tables.is_loading(kind);
+        self.tables.set_state(kind, state);
+        if ends_wait {
+            let names: Vec<ObjectName> = self.services.keys().cloned().collect();
+            for name in &names {
+                self.update_service(name);
+            }
+        }
+    }
+
+    /// A Service's row counts its endpoints, so it waits for the first list of slices.
     fn update_service(&mut self, name: &ObjectName) {
+        if self.tables.is_loading(ObjectKind::Slices) {
+            return;
+        }
         let slices =
             self.slices_of.get(name).into_iter().flatten().filter_map(|slice| self.slices.get(slice));
         let row = self.services.get(name).map(|service| rows::service(service, slices));

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use kube::Client;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{follow, run::WatchState};
@@ -92,7 +92,8 @@ impl Live {
                     break;
                 },
                 () = watch_state.changed.notified() => {
-                    sleep(BATCH_PERIOD).await;
+                    // The first viewer does not wait for the end of a batch.
+                    let _ = timeout(BATCH_PERIOD, watch_state.loaded.notified()).await;
                     watch_state.publish();
                 }
             }

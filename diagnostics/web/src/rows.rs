@@ -97,11 +97,15 @@ pub(crate) fn row(object: &impl Resource, mut fields: Value) -> String {
 
 /// Removes the members that are null, false or empty.
 pub(crate) fn without_empty(mut object: Value) -> Value {
-    let empty = [Value::Null, false.into(), "".into(), json!([]), json!({})];
-    object
-        .as_object_mut()
-        .into_iter()
-        .for_each(|members| members.retain(|_, member| !empty.contains(member)));
+    if let Value::Object(members) = &mut object {
+        members.retain(|_, member| match member {
+            Value::Null | Value::Bool(false) => false,
+            Value::String(text) => !text.is_empty(),
+            Value::Array(items) => !items.is_empty(),
+            Value::Object(members) => !members.is_empty(),
+            _ => true,
+        });
+    }
     object
 }
 

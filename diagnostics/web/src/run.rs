@@ -11,6 +11,7 @@ use tokio::sync::{Notify, broadcast};
 
 use crate::{
     cluster::Cluster,
+    kinds::KINDS,
     shared_report::SharedReport,
     tables::{State, Update},
 };
@@ -38,6 +39,8 @@ pub(crate) struct WatchState {
     pub(crate) overview: SharedReport,
     /// Notified when the tables change.
     pub(crate) changed: Notify,
+    /// Notified when the last kind has finished its first list.
+    pub(crate) loaded: Notify,
     sender: broadcast::Sender<Push>,
     /// The last response with all rows, and the value of the tables' change counter when the response was built.
     response: Mutex<Option<(u64, Bytes)>>,
@@ -50,6 +53,7 @@ impl WatchState {
             cluster: Mutex::default(),
             overview: SharedReport::new(OVERVIEW_PAUSE),
             changed: Notify::new(),
+            loaded: Notify::new(),
             sender: broadcast::Sender::new(MAX_QUEUED_UPDATES),
             response: Mutex::default(),
         }
@@ -62,7 +66,13 @@ impl WatchState {
     }
 
     pub(crate) fn set_state(&self, kind: ObjectKind, state: State) {
-        self.change(|cluster| cluster.tables.set_state(kind, state));
+        self.change(|cluster| {
+            let was_loading = cluster.tables.is_loading(kind);
+            cluster.set_state(kind, state);
+            if was_loading && !KINDS.into_iter().any(|kind| cluster.tables.is_loading(kind)) {
+                self.loaded.notify_one();
+            }
+        });
     }
 
     /// Subscribes to updates.

@@ -96,6 +96,11 @@ impl Tables {
             .map(|kind| (kind, self.kinds.get(&kind).map_or_default(|table| table.state.clone())))
     }
 
+    /// Whether the first list of a kind has neither ended nor failed.
+    pub(crate) fn is_loading(&self, kind: Kind) -> bool {
+        self.kinds.get(&kind).is_none_or(|table| table.state == State::Loading)
+    }
+
     /// The kinds whose objects are not known at present.
     pub(crate) fn unread(&self) -> Vec<Kind> {
         self.states().filter(|(_, state)| *state != State::Current).map(|(kind, _)| kind).collect()
