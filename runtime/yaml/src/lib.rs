@@ -10,12 +10,14 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 use serde_saphyr::granit_parser::{self, Event, Parser, ScalarStyle, Span};
-use serde_saphyr::{Error, MessageFormatter as _, Options, UserMessageFormatter};
+use serde_saphyr::{
+    DuplicateKeyPolicy, Error, MergeKeyPolicy, MessageFormatter as _, Options, UserMessageFormatter,
+};
 
 /// Parses a text that has at most one document.
 pub fn parse(text: &str, options: Options) -> Result<Value, Error> {
     let text = quote_misread_strings(text, &options);
-    let mut value = serde_saphyr::from_str_with_options(&text, with_shared_rules(options))?;
+    let mut value = serde_saphyr::from_str_with_options(&text, with_shared_rules(options, &text))?;
     whole_floats_to_integers(&mut value);
     Ok(value)
 }
@@ -24,7 +26,7 @@ pub fn parse(text: &str, options: Options) -> Result<Value, Error> {
 pub fn parse_all(text: &str, options: Options) -> Result<Vec<Value>, Error> {
     let text = quote_misread_strings(text, &options);
     let mut values: Vec<Value> =
-        serde_saphyr::from_str_multiple_with_options(&text, with_shared_rules(options))?;
+        serde_saphyr::from_str_multiple_with_options(&text, with_shared_rules(options, &text))?;
     values.iter_mut().for_each(whole_floats_to_integers);
     Ok(values)
 }
@@ -51,7 +53,12 @@ pub fn whole_floats_to_integers(value: &mut Value) {
     }
 }
 
-fn with_shared_rules(mut options: Options) -> Options {
+fn with_shared_rules(mut options: Options, text: &str) -> Options {
+    // A JSON map keeps the last value itself. Unless there is a merge, the library then need not hash every key a second time.
+    if matches!(options.duplicate_keys, DuplicateKeyPolicy::LastWins) && !text.contains("<<") {
+        (options.duplicate_keys, options.merge_keys) =
+            (DuplicateKeyPolicy::PassThrough, MergeKeyPolicy::AsOrdinary);
+    }
     options.legacy_octal_numbers = true;
     // The parser rejects more than 32 comments in a row if it has to keep them.
     options.emit_comments = false;
@@ -69,7 +76,8 @@ fn events(text: &str) -> impl Iterator<Item = (Event<'_>, Span)> {
 /// Puts quotes around the strings that kubectl prints without them, but that the library would not read as strings. It has no option
 /// that keeps their text. Only a text that contains such a word is parsed twice.
 fn quote_misread_strings<'a>(text: &'a str, options: &Options) -> Cow<'a, str> {
-    let mut words = text.as_bytes().split(|byte| byte.is_ascii_whitespace() || b",:[]{}".contains(byte));
+    let mut words =
+        text.as_bytes().split(|byte| matches!(byte, 0..=b' ' | b',' | b':' | b'[' | b']' | b'{' | b'}'));
     if !words.any(is_misread) {
         return text.into();
     }
@@ -125,6 +133,14 @@ mod tests {
     fn scalars_are_read_as_kubectl_reads_them(#[case] text: &str, #[case] expected: Value) {
         assert_eq!(parse(text, Options::default()).unwrap(), expected);
         assert_eq!(parse_all(text, Options::default()).unwrap(), [expected]);
+    }
+
+    #[rstest]
+    #[case("{a: {b: 1}, 1: 2, a: {c: 3}, 1: 4}", json!({"a": {"c": 3}, "1": 4}))]
+    #[case("{<<: {a: 1, b: 2}, a: 3, a: 4}", json!({"a": 4, "b": 2}))]
+    fn the_last_duplicate_key_can_win(#[case] text: &str, #[case] expected: Value) {
+        let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
+        assert_eq!(parse(text, options).unwrap(), expected);
     }
 
     #[test]

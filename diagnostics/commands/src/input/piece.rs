@@ -200,7 +200,7 @@ impl Converter {
             Err(_) if text.contains(REDACTED) => library::parse(&text.replace(REDACTED, "___HIDDEN___")),
             parsed => parsed,
         };
-        let json = parsed?.to_string().into_bytes();
+        let json = serde_json::to_vec(&parsed?).unwrap_or_default();
         // Quotes and escapes alone can double the length, so only further growth is attributed to aliases.
         let added = json.len().saturating_sub(2 * text.len());
         if added > 0 && self.alias_bytes.fetch_add(added, Ordering::Relaxed) + added > limits::ALIAS_BYTES {
