@@ -1,47 +1,38 @@
-//! The EndpointSlice, Endpoints and EndpointSlice mirroring controllers.
+//! The EndpointSlice, Endpoints and EndpointSlice mirroring controllers, and the health controller.
 //!
-//! `docs/ARCHITECTURE.md` follows a pod event to its write. The main steps in this crate are:
+//! Each controller is a folder with a `controller.rs` and a pure `plan`, which the diagnostics call too. The first three share the other
+//! folders, each of which uses only those above it:
 //!
-//! 1. `watches.rs` updates the cache, and publishes the change with the Services that select the pod.
-//! 2. `reconcilers/endpointslice/mod.rs` maps the change to those Services, and reconciles each when the runtime allows it.
-//! 3. `slices/mod.rs` sends the planned writes.
-//! 4. `log` describes their effect, and says whether the Service is up.
+//! | Folder | Holds |
+//! | --- | --- |
+//! | `objects` | The compact form of each Kubernetes object |
+//! | `cache` | Those objects, their indexes, and the rules by which a pod becomes an endpoint |
+//! | `requests` | The bodies and the order of writes |
+//! | `key_state` | What one controller remembers about one Service |
+//! | `log` | The history of each Service, and whether it is up |
+//! | `state` | All of that behind one lock, and the handlers of the watches |
+//! | `context` | The API client, and the reads and writes that several controllers make |
+//! | `nodes` | The handling of Nodes that are cut off or dead |
 //!
-//! The planners are pure functions, which the diagnostics call too.
+//! `docs/ARCHITECTURE.md` follows a pod event to its write.
 
 #![cfg_attr(doc, doc(hidden))]
 
 pub mod cache;
-mod changes;
-mod contested;
 mod context;
-pub mod differences;
 pub mod endpoints;
 pub mod endpointslice;
 pub mod health;
-pub mod index;
-mod kept;
 mod key_state;
 mod log;
-pub mod metrics;
 pub mod mirroring;
-mod overlay;
-mod reconcilers;
-mod relists;
-mod repairs;
+mod nodes;
+pub mod objects;
 pub mod requests;
-mod resync;
-mod silent;
-mod slices;
 mod sockets;
-mod stale_nodes;
 mod start;
 mod state;
-pub mod subsets;
-pub mod target_ports;
 #[cfg(test)]
 mod tests;
-mod trigger_times;
-mod watches;
 
 pub use start::EndpointControllers;

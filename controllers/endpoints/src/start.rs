@@ -10,17 +10,17 @@ use service_client::text::Text;
 use service_controller::controller::ControllerId;
 use service_controller::startup::{Runtime, Watch};
 
-use crate::context::Context;
-use crate::index::anomalies::Anomalies;
-use crate::index::sizes::Sizes;
-use crate::index::verdict::EndpointOptions;
-use crate::metrics::Measured;
-use crate::reconcilers::endpoints::EndpointsController;
-use crate::reconcilers::endpointslice::SliceController;
-use crate::reconcilers::mirroring::MirrorController;
+use crate::cache::anomalies::Anomalies;
+use crate::cache::metrics::Measured;
+use crate::cache::sizes::Sizes;
+use crate::cache::verdict::EndpointOptions;
+use crate::context::{Context, resync};
+use crate::endpoints::controller::EndpointsController;
+use crate::endpointslice::controller::SliceController;
+use crate::mirroring::controller::MirrorController;
+use crate::nodes::{kept, silent, stale};
 use crate::state::State;
-use crate::watches::apply_event;
-use crate::{kept, resync, silent, stale_nodes};
+use crate::state::watches::apply_event;
 
 /// Work is held back during a relist. This is the interval between checks of whether that work has waited long enough.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
@@ -88,7 +88,7 @@ impl EndpointControllers {
                 state.apply_node(&node);
                 false
             });
-            runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health, nodes));
+            runtime.spawn(stale::follow(Arc::clone(&this.context), health, nodes));
             this.watch(runtime, |state, watched: PodWire| {
                 state.apply_watched_pod(&watched);
                 false

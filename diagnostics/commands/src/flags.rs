@@ -6,7 +6,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, Args, ValueEnum};
 use ipnet::IpNet;
 use service_api::labels::Selector;
-use service_endpoints::index::verdict::EndpointOptions;
+use service_endpoints::cache::verdict::EndpointOptions;
 
 /// Flags that select the API server, as in kubectl.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]

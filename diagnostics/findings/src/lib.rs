@@ -5,6 +5,7 @@
 #![cfg_attr(doc, doc(hidden))]
 
 pub mod check;
+pub mod differences;
 pub mod explain;
 pub mod input;
 pub mod installed;
@@ -14,4 +15,4 @@ pub mod ranges;
 pub mod simulate;
 pub mod words;
 
-use service_endpoints::index::verdict;
+use service_endpoints::cache::verdict;

@@ -12,10 +12,10 @@ use service_client::metrics::exposition;
 use service_client::objects::ObjectKind;
 use service_controller::controller::ControllerId;
 use service_controller::report::metrics::{Metrics, Planned, SyncResult};
-use service_endpoints::cache::{Hinting, Traffic};
-use service_endpoints::index::anomalies::Anomalies;
-use service_endpoints::index::sizes::{Sizes, Slices};
-use service_endpoints::metrics::Measured;
+use service_endpoints::cache::anomalies::Anomalies;
+use service_endpoints::cache::metrics::Measured;
+use service_endpoints::cache::sizes::{Sizes, Slices};
+use service_endpoints::objects::{Hinting, Traffic};
 
 /// The name, type and labels of each metric. If Kubernetes 1.36 has the same metric, the entry matches upstream's definition.
 const SERIES: &str = "
@@ -148,7 +148,7 @@ async fn a_scrape_has_exactly_the_expected_metrics() {
     let mut registry = Registry::default();
     let metrics = Metrics::register(&mut registry);
     let fixed: Arc<dyn Measured> = Arc::new(FixedSizes);
-    metrics.attach(Box::new(service_endpoints::metrics::CacheMetrics(Arc::downgrade(&fixed))));
+    metrics.attach(Box::new(service_endpoints::cache::metrics::CacheMetrics(Arc::downgrade(&fixed))));
     metrics.attach_queue(ControllerId::Slices, Box::new(|| Some((4, 9))));
     metrics.elect("lock", Leadership::follower());
     let planned = Planned { added: 3, removed: 1, updated: 2, skipped: 5, ..Planned::default() };

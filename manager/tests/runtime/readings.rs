@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 use service_client::objects::PodWire;
-use service_endpoints::cache::{Interners, Pod};
+use service_endpoints::objects::{Interners, Pod};
 
 /// Generates pods from a small set of values, so that equal pods are common.
 fn pod() -> impl Strategy<Value = serde_json::Value> {

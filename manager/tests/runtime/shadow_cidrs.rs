@@ -9,7 +9,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use service_controller::controller::ControllerId;
-use service_endpoints::differences::{Difference, Named, RelatedObjects, name};
+use service_findings::differences::{Difference, Named, RelatedObjects, name};
 
 use crate::server::{Server, empty_list, hang, list, retry_later};
 use crate::setup::{Running, settings};

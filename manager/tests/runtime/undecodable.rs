@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use service_client::objects::ObjectKind;
 use service_controller::controller::ControllerId;
-use service_endpoints::index::Index;
+use service_endpoints::cache::Index;
 
 use crate::server::{Request, Server, hang, respond};
 use crate::setup::{Running, settings};

@@ -6,12 +6,11 @@ use service_client::keys;
 use service_client::objects::metadata::{Seconds, rfc3339};
 use service_client::text::{Labels, Uid};
 
-use crate::cache::{Pod, Port, Service, Target};
-use crate::index::Index;
-use crate::index::endpoints::EndpointsObject;
-use crate::index::verdict::{self, EndpointRules};
-use crate::subsets::{Repacker, Subset, SubsetAddress, digest};
-use crate::target_ports;
+use crate::cache::Index;
+use crate::cache::endpoints::EndpointsObject;
+use crate::cache::verdict::{self, EndpointRules};
+use crate::objects::subsets::{Repacker, Subset, SubsetAddress, digest};
+use crate::objects::{Pod, Port, Service, Target, target_ports};
 
 /// The maximum number of addresses in an `Endpoints` object.
 pub const CAPACITY: usize = 1000;

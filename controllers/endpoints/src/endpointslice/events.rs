@@ -6,23 +6,14 @@ use std::collections::BTreeSet;
 use service_client::text::Text;
 use service_controller::report::events::ObjectEvent;
 use service_controller::report::warnings::Warnings;
-use smallvec::SmallVec;
 
 use super::plan::SlicePlan;
 use super::plan::hints::HintOutcome;
-use crate::cache::{AddressType, Hinting, Service, Traffic};
-use crate::index::Index;
-use crate::index::pods::PodIndex;
-use crate::index::verdict::EndpointRules;
-
-/// What the earlier plans of one Service found.
-#[derive(Debug, Default)]
-pub(crate) struct ServiceEvents {
-    /// Whether the endpoints of each IP family have hints.
-    hints: SmallVec<(AddressType, bool), 2>,
-    /// The pods that are left out. An incremental plan lists only those that changed.
-    left_out: BTreeSet<Text>,
-}
+use crate::cache::Index;
+use crate::cache::pods::PodIndex;
+use crate::cache::verdict::EndpointRules;
+use crate::key_state::ServiceEvents;
+use crate::objects::{Hinting, Service, Traffic};
 
 impl ServiceEvents {
     /// The Events that follow from a plan and have not been emitted yet. `changed` has the pods that the plan covered, or is `None` if the

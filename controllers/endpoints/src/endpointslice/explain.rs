@@ -1,8 +1,8 @@
 //! Explains in the debug log why a selected pod is not an endpoint, or why a named target port does not resolve as a user would expect.
 
-use crate::cache::{NamedPort, Pod, ServicePort, TargetPort};
-use crate::index::Index;
-use crate::index::verdict::{EndpointRules, LeftOut};
+use crate::cache::Index;
+use crate::cache::verdict::{EndpointRules, LeftOut};
+use crate::objects::{NamedPort, Pod, ServicePort, TargetPort};
 
 /// Returns one line for each pod that is skipped, lacks a named target port, or has several ports with that name.
 #[must_use]

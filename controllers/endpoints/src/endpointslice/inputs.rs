@@ -7,9 +7,9 @@ use foldhash::HashMap;
 use service_client::objects::metadata::Seconds;
 use service_client::text::Text;
 
-use crate::cache::{Node, Pod, Service, Slice};
-use crate::index::topology::Topology;
-use crate::index::verdict::EndpointRules;
+use crate::cache::topology::Topology;
+use crate::cache::verdict::EndpointRules;
+use crate::objects::{Node, Pod, Service, Slice};
 
 /// The objects that a plan depends on, except the pods, which are in the [`Scope`].
 #[derive(Debug)]

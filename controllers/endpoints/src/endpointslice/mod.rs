@@ -1,9 +1,12 @@
 //! The EndpointSlice controller: the pods of a Service become endpoints in slices (KEP-752).
 //!
-//! `plan` decides the writes from `inputs`, and `events` decides which Events to emit.
+//! `controller` reads the cache and sends the writes. `plan` decides those from `inputs`, and `events` decides which Events to emit.
 
 pub mod authors;
-pub(crate) mod events;
+pub(crate) mod controller;
+mod events;
 pub(crate) mod explain;
 pub mod inputs;
+mod lost_selector;
 pub mod plan;
+mod report;

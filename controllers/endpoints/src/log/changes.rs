@@ -6,11 +6,10 @@ use std::sync::Arc;
 use service_client::keys;
 use service_client::text::{Address, Text};
 use service_controller::report::format::{EndpointState, print_transition};
-use service_controller::report::reason::NOT_READY;
-use service_controller::report::reason::Reason;
+use service_controller::report::reason::{NOT_READY, Reason};
 use service_controller::report::reconcile::EndpointChanges;
 
-use crate::cache::{Endpoint, Ports, Slice};
+use crate::objects::{Endpoint, Ports, Slice};
 
 /// Maps a pod name and an address to the endpoint and the ports of its slice.
 pub(super) type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
@@ -177,11 +176,11 @@ pub(super) fn describe(
 
 #[cfg(test)]
 mod tests {
-    use crate::cache::Hints;
-    use crate::index::Index;
     use service_client::objects::EndpointWire;
 
     use super::*;
+    use crate::cache::Index;
+    use crate::objects::Hints;
 
     #[test]
     fn a_change_of_hints_is_described_as_gained_lost_or_replaced() {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use service_controller::report::format::Readiness;
 
 use super::verdict::kept_in;
-use crate::cache::{AddressType, Endpoint, Service, Slice};
-use crate::target_ports;
+use crate::objects::{AddressType, Endpoint, Service, Slice, target_ports};
 
 /// Counts the endpoints of each IP family.
 pub(super) fn count(

@@ -7,7 +7,7 @@ use service_controller::controller::{ControllerId, Key};
 use service_controller::report::format::ServiceState;
 
 use super::{Logger, Name};
-use crate::cache::Service;
+use crate::objects::Service;
 
 impl Logger<'_> {
     /// The Services that are down. There are none for a standby, and while the watches of shadow mode are interrupted.

@@ -9,8 +9,8 @@ use service_controller::report::format::{SLICE_EDITED, SLICE_REMOVED};
 use super::changes::{self, endpoints_of};
 use super::states::Described;
 use super::{Logger, Mode};
-use crate::cache::{Slice, SliceManager};
-use crate::index::SliceOwner;
+use crate::cache::SliceOwner;
+use crate::objects::{Slice, SliceManager};
 
 impl Logger<'_> {
     /// Call this when the cache has a watch event of a slice, and before the overlay sees it. `version` is the event's resource version.

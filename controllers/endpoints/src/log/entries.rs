@@ -2,7 +2,7 @@
 
 use service_controller::report::format::Entry;
 
-use crate::cache::Endpoint;
+use crate::objects::Endpoint;
 
 /// Describes an endpoint, as in `web-1 (not ready) at 10.1.0.5 on node-a`. An endpoint without a pod is named by its address.
 pub(super) fn entry(endpoint: &Endpoint, why: Option<&str>) -> Option<String> {

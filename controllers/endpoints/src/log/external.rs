@@ -6,7 +6,7 @@ use service_client::objects::SliceWire;
 use service_client::text::Text;
 
 use super::{Logger, Name};
-use crate::cache;
+use crate::objects;
 
 #[derive(Debug, Default)]
 pub(super) struct ExternalSlices {
@@ -29,7 +29,7 @@ impl ExternalSlices {
 impl Logger<'_> {
     /// Call this for every slice that the watch delivers.
     pub(crate) fn slice_seen(&mut self, namespace: &Text, slice: &SliceWire) {
-        let is_external = cache::manager(&slice.metadata).is_none()
+        let is_external = objects::manager(&slice.metadata).is_none()
             && slice.endpoints.iter().any(|endpoint| endpoint.conditions.ready != Some(false));
         let service = service_client::objects::metadata::label(&slice.metadata, keys::SERVICE_NAME)
             .filter(|_| is_external);

@@ -35,9 +35,9 @@ use service_controller::report::format::Verdict;
 use tokio::time::Instant;
 
 pub(crate) use self::services::describe_change;
-use crate::cache::Slice;
-use crate::index::Index;
+use crate::cache::Index;
 use crate::key_state::{KeyState, slices_of};
+use crate::objects::Slice;
 
 /// The namespace and the name of an object.
 type Name = (Text, Text);

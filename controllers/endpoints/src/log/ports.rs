@@ -11,8 +11,8 @@ use service_controller::controller::ControllerId;
 use service_controller::report::format::{PORT, PORT_SUSPICION_ENDED, PORT_UNDECLARED};
 
 use super::{Logger, Name, describe_change};
-use crate::cache::{Pod, Protocol, Service, ServicePort, TargetPort};
-use crate::index::PodUpdate;
+use crate::cache::PodUpdate;
+use crate::objects::{Pod, Protocol, Service, ServicePort, TargetPort};
 
 const TARGET: &str = ControllerId::Slices.names().target;
 

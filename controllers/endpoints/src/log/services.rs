@@ -10,9 +10,8 @@ use service_controller::report::format::{
 use service_controller::report::reconcile::EndpointChanges;
 
 use super::{Logger, Mode, Name, ServiceLog};
-use crate::cache::{Service, TargetPort};
-use crate::index::ServiceChange;
-use crate::target_ports;
+use crate::cache::ServiceChange;
+use crate::objects::{Service, TargetPort, target_ports};
 
 /// The fields of a Service that only the proxies act on.
 #[derive(Clone, Debug)]

@@ -19,9 +19,9 @@ use tokio::time::Instant;
 use super::changes::{self, Change, Changed, endpoints_of};
 use super::states::Described;
 use super::{Logger, Mode, Name, newest_version};
-use crate::cache::{Endpoint, Slice};
-use crate::index::PodUpdate;
+use crate::cache::PodUpdate;
 use crate::key_state::cached_slices;
+use crate::objects::{Endpoint, Slice};
 
 /// How many changes of a pod are remembered while the watch of slices is behind.
 const MAX_CHANGES_PER_POD: usize = 4;

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::verdict::endpoints_in;
 use super::{Logger, Name, other_controller};
-use crate::cache::{Endpoint, Slice};
-use crate::index::Index;
-use crate::index::verdict::EndpointRules;
+use crate::cache::Index;
+use crate::cache::verdict::EndpointRules;
+use crate::objects::{Endpoint, Slice};
 
 const TARGET: &str = ControllerId::Slices.names().target;
 

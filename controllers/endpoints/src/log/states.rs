@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::counts::count;
 use super::verdict::{Judge, can_be_kept};
 use super::{Logger, Mode, Name, newest_version, other_controller};
-use crate::cache::{Endpoint, Service, Slice};
-use crate::index::verdict::EndpointRules;
+use crate::cache::verdict::EndpointRules;
+use crate::objects::{Endpoint, Service, Slice};
 
 /// After a Service was added or changed, its verdict waits this long for its slices to follow.
 const SLICE_DELAY: Duration = Duration::from_secs(5);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use service_client::keys::{MANAGED_BY, MIRROR_MANAGER};
 use service_controller::report::format::{ServiceState, Verdict};
 
-use crate::cache::{AddressType, Endpoint, Service, ServicePort, Slice, TargetPort};
-use crate::index::Index;
-use crate::index::verdict::EndpointRules;
+use crate::cache::Index;
+use crate::cache::verdict::EndpointRules;
+use crate::objects::{AddressType, Endpoint, Service, ServicePort, Slice, TargetPort};
 
 /// Everything that decides the state of a Service, apart from the slices of one controller. The log and the gauge both use it.
 pub(super) struct Judge<'a> {

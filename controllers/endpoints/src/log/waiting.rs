@@ -18,8 +18,8 @@ use service_controller::report::reconcile::EndpointChanges;
 use super::states::Described;
 use super::verdict::endpoints_in;
 use super::{Logger, Name, ServiceLog};
-use crate::cache::{AddressType, Pod, Service, Slice};
-use crate::index::Index;
+use crate::cache::Index;
+use crate::objects::{AddressType, Pod, Service, Slice};
 
 /// An outage gets at most this many different reasons. A limit is needed because a client can put any reason into a pod's status.
 const MAX_REASONS: usize = 16;

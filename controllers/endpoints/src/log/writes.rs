@@ -18,10 +18,9 @@ use tokio::time::Instant;
 use super::changes::{self, Change, Changed, Endpoints, endpoints_of};
 use super::states::Described;
 use super::{Logger, Mode};
-use crate::cache::{Ports, Slice};
-use crate::index::Index;
+use crate::cache::Index;
+use crate::objects::{Ports, Slice, target_ports};
 use crate::requests::slices::SliceWrite;
-use crate::target_ports;
 
 /// Records that a write has failed, and that no reconcile has succeeded since. The API server may have stored the write nevertheless.
 #[derive(Debug)]

@@ -7,10 +7,10 @@ use foldhash::{HashMap, HashMapExt};
 use service_client::keys;
 use service_client::text::{Address, Labels, Text, Uid};
 
-use crate::cache::{AddressType, Endpoint, Owner, Ports, Slice, Target};
-use crate::index::endpoints::EndpointsObject;
+use crate::cache::endpoints::EndpointsObject;
+use crate::objects::subsets::{Repacker, Subset, SubsetAddress};
+use crate::objects::{AddressType, Endpoint, Owner, Ports, Slice, Target};
 use crate::requests::slices::SliceWrite;
-use crate::subsets::{Repacker, Subset, SubsetAddress};
 
 /// The writes for an `Endpoints` object, and the counts that its metrics and Events report.
 #[derive(Clone, Debug, Default)]

@@ -7,8 +7,8 @@ use service_client::protobuf::ContentType;
 use service_client::text::{Labels, Text};
 
 use super::{Meta, delete_body, protobuf};
-use crate::index::endpoints::EndpointsObject;
-use crate::subsets::{Subset, SubsetsBody};
+use crate::cache::endpoints::EndpointsObject;
+use crate::objects::subsets::{Subset, SubsetsBody};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -3,13 +3,14 @@
 //! These modules only encode a write. The planners decide its content.
 
 pub mod endpoints;
+pub(crate) mod order;
 mod protobuf;
 pub mod slices;
 
 use serde::Serialize;
 use service_client::text::{Labels, Text, Uid};
 
-use crate::cache::Owner;
+use crate::objects::Owner;
 
 /// The metadata of a written object. With a UID and a resource version, the write succeeds only if the object has not changed since it was
 /// read.

@@ -8,8 +8,8 @@ use service_client::protobuf::{encode, non_zero};
 use service_client::text::{Labels, Text, Uid};
 
 use super::Meta;
-use crate::cache::{Endpoint, Owner, Port, Slice, Target};
-use crate::subsets::{Subset, SubsetAddress};
+use crate::objects::subsets::{Subset, SubsetAddress};
+use crate::objects::{Endpoint, Owner, Port, Slice, Target};
 
 pub(super) fn slice(meta: &Meta<'_>, slice: &Slice) -> Vec<u8> {
     let message = SliceWire {

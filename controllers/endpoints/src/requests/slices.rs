@@ -9,7 +9,7 @@ use service_client::protobuf::ContentType;
 use service_client::text::{Address, Text};
 
 use super::{Meta, delete_body, protobuf};
-use crate::cache::{AddressType, Endpoint, Hints, Ports, RefBody, Slice};
+use crate::objects::{AddressType, Endpoint, Hints, Ports, RefBody, Slice};
 
 /// A write of a slice.
 #[derive(Clone, Debug)]

@@ -22,13 +22,12 @@ use service_controller::report::trigger::Event;
 use service_controller::report::warnings::Warnings;
 
 use super::server::Sim;
+use crate::context::mappers::{service_itself, service_of_slice, services_of_pod};
 use crate::context::{Context, Encode, Server};
-use crate::reconcilers::endpoints::{EndpointsController, service_of_endpoints};
-use crate::reconcilers::endpointslice::{
-    SliceController, service_itself, service_of_slice, services_of_pod, services_on_node,
-};
-use crate::reconcilers::mirroring::{MirrorController, endpoints_itself};
-use crate::repairs::Repairs;
+use crate::endpoints::controller::{EndpointsController, service_of_endpoints};
+use crate::endpointslice::controller::{SliceController, services_on_node};
+use crate::key_state::repairs::Repairs;
+use crate::mirroring::controller::{MirrorController, endpoints_itself};
 
 /// The requests that a controller process has sent, and the work that it has enqueued.
 #[derive(Debug, Default)]

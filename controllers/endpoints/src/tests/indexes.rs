@@ -8,10 +8,10 @@ use service_client::objects::{EndpointWire, MetaWire, RefWire, SliceWire};
 use service_client::text::{Labels, Text};
 
 use super::server::{node, pod, service};
-use crate::cache::{Interners, Pod, Slice};
-use crate::index::Index;
-use crate::index::pods::PodIndex;
-use crate::index::slice_set::SliceSet;
+use crate::cache::Index;
+use crate::cache::pods::PodIndex;
+use crate::cache::slice_set::SliceSet;
+use crate::objects::{Interners, Pod, Slice};
 
 type Pairs = Vec<(Text, Text)>;
 

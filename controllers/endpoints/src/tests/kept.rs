@@ -12,7 +12,7 @@ use service_controller::reconcile::pacing::Urgency;
 
 use self::Status::{Evicted, Failing, GateUnmet, OnlyIPv6, Ready, Terminating, Unconfirmed, WithoutPort};
 use super::server::{Sim, named_port, node, service};
-use crate::kept::count_services;
+use crate::nodes::kept::count_services;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {

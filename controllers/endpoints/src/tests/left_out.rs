@@ -149,7 +149,7 @@ fn the_pod_of_a_deleted_node_stays_until_the_service_or_a_pod_changes(
         only_slice(&sim, "web").endpoints.iter().find(|endpoint| endpoint.addresses == ["10.1.0.2"]);
     assert_eq!(endpoint.map(|endpoint| endpoint.zone.as_deref()), stays.then_some(Some("zone-b")));
     assert_eq!(sim.endpoints_addresses("web").len(), 2, "the Endpoints ignore Nodes");
-    let mut anomalies = crate::index::anomalies::Anomalies::default();
+    let mut anomalies = crate::cache::anomalies::Anomalies::default();
     sim.context.state.lock().index.count_anomalies("default", &mut anomalies);
     assert_eq!((anomalies.left_out.iter().sum(), anomalies.disagreements), (usize::from(!stays), 0));
 }

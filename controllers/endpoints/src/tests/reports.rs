@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::endpointslice::explain::explain;
 use serde_json::{Value, json};
 use service_client::keys;
 use service_client::objects::{EndpointWire, Pair, Pairs, PodWire, ResourceWire, SliceWire};
 
 use super::server::{Sim, named_port, node, pod, service, with_ports};
+use crate::endpointslice::explain::explain;
 
 fn manager(slice: &SliceWire) -> &str {
     slice.metadata.labels.get(keys::MANAGED_BY).unwrap_or_default()

@@ -9,12 +9,14 @@ use jiff::Timestamp;
 use kube::Client;
 use serde::Serialize;
 use serde_json::Value;
-use service_endpoints::index::verdict::EndpointOptions;
+use service_endpoints::cache::verdict::EndpointOptions;
 use service_findings::check::{Scope, check};
 use service_findings::explain::{self, Kind, Settings, Snapshot, Subject};
 use service_findings::input::Input;
 use service_web::{Explainer, Rejection};
-use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
 use super::{ExplainError, load, missing_object_error, with_certainty};
 

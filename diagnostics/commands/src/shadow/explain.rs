@@ -8,7 +8,7 @@ use http::{Request, header};
 use kube::Client;
 use serde_json::Value;
 use service_client::status::METADATA;
-use service_endpoints::differences::{Difference, Named as Classification, RelatedObjects, name as classify};
+use service_findings::differences::{Difference, Named as Classification, RelatedObjects, name as classify};
 use tokio::time::timeout;
 
 use super::CONCURRENT_READS;

@@ -105,7 +105,7 @@ async fn load_simulator(
     load::add_files(&mut simulator, &args.filename)?;
     load::read(&args.with, &mut |object| simulator.input().add_change(object))?;
     if let Some(client) = client {
- crate::installation::find_enforcer(client, simulator.input()).await?;
- }
- if simulator.has_services() { Ok(simulator) } else { Err(SimulateError::NoService) }
+        crate::installation::find_enforcer(client, simulator.input()).await?;
+    }
+    if simulator.has_services() { Ok(simulator) } else { Err(SimulateError::NoService) }
 }

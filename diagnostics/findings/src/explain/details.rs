@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, PodC
 use service_client::keys;
 use service_client::objects::SliceWire;
 use service_client::objects::metadata::label;
-use service_endpoints::cache::NamedPort;
+use service_endpoints::objects::NamedPort;
 
 use super::probe_kills::Exit;
 use super::report::{Change, EventSummary, SliceState, SliceSummary};

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use service_endpoints::cache::{AddressType, Hinting, Service, Traffic};
+use service_endpoints::cache::topology::{Topology, minimum};
 use service_endpoints::endpointslice::plan::hints::{self, HintOutcome};
-use service_endpoints::index::topology::Topology;
+use service_endpoints::objects::{AddressType, Hinting, Service, Traffic};
 
 use super::planned::Planned;
 use super::report::{HintSummary, ZoneSummary};
@@ -67,7 +67,7 @@ fn describe_family(
             .into_iter()
             .map(|(name, zone)| ZoneSummary {
                 cpu_share: shares.get(&name).copied(),
-                at_least: shares.get(&name).map(|share| hints::minimum(*share, ready)),
+                at_least: shares.get(&name).map(|share| minimum(*share, ready)),
                 zone: name,
                 ready: zone.ready,
                 hinted: zone.hinted,

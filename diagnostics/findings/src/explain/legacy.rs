@@ -9,11 +9,11 @@ use std::fmt::Write as _;
 use foldhash::HashSet;
 use service_client::keys::HEADLESS;
 use service_client::text::Text;
-use service_endpoints::cache::{Pod, Service, SliceManager};
+use service_endpoints::cache::endpoints::EndpointsObject;
 use service_endpoints::endpoints::plan::{self as endpoints_plan, CAPACITY, Desired};
-use service_endpoints::index::endpoints::EndpointsObject;
 use service_endpoints::mirroring::plan as mirroring_plan;
-use service_endpoints::subsets::Subset;
+use service_endpoints::objects::subsets::Subset;
+use service_endpoints::objects::{Pod, Service, SliceManager};
 
 use super::details::format_port;
 use super::kind::Kind;
@@ -39,7 +39,7 @@ pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired>
 pub(super) fn listed_pods(desired: &Desired) -> HashSet<Text> {
     let all = desired.subsets.iter().flat_map(|subset| subset.ready.iter().chain(&subset.not_ready));
     all.filter_map(|address| match &address.target {
-        Some(service_endpoints::cache::Target::Pod { name, .. }) => Some(name.clone()),
+        Some(service_endpoints::objects::Target::Pod { name, .. }) => Some(name.clone()),
         _ => None,
     })
     .collect()

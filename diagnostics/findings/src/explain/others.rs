@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use service_client::text::Labels;
-use service_endpoints::cache::{Endpoint, Pod, Service, Slice, SliceManager};
-use service_endpoints::index::Namespace;
+use service_endpoints::cache::Namespace;
+use service_endpoints::objects::{Endpoint, Pod, Service, Slice, SliceManager};
 
 use super::code::Code;
 use super::finding::Finding;

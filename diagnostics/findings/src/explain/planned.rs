@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 use service_client::text::{Address, Uid};
-use service_endpoints::cache::{AddressType, Endpoint, Pod, Port, Service, Slice, SliceManager};
 use service_endpoints::endpointslice::inputs::{Inputs, Scope};
 use service_endpoints::endpointslice::plan::{self, SlicePlan};
+use service_endpoints::objects::{AddressType, Endpoint, Pod, Port, Service, Slice, SliceManager};
 use service_endpoints::requests::slices::SliceWrite;
 
 use super::Snapshot;

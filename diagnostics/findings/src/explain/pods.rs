@@ -8,10 +8,9 @@ use foldhash::HashSet;
 use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
 use service_client::keys;
 use service_client::objects::metadata::rfc3339;
-use service_endpoints::cache::{AddressType, Pod, Service, TargetPort};
+use service_endpoints::cache::Index;
 use service_endpoints::endpoints::plan::Desired;
-use service_endpoints::index::Index;
-use service_endpoints::target_ports;
+use service_endpoints::objects::{AddressType, Pod, Service, TargetPort, target_ports};
 
 use super::details::PodDetail;
 use super::kind::Kind;

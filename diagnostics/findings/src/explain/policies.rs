@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use service_api::service::{externally_accessible, spec_of};
 use service_client::text::Text;
-use service_endpoints::cache::{Endpoint, Service};
+use service_endpoints::objects::{Endpoint, Service};
 
 use super::planned::Planned;
 use super::report::{PolicySummary, TruncatedList};

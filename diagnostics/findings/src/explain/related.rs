@@ -13,7 +13,7 @@ use service_allocators::pools::Value;
 use service_api::labels::Selector;
 use service_client::objects::IntOrText;
 use service_client::text::{Labels, Text};
-use service_endpoints::cache::NamedPort;
+use service_endpoints::objects::NamedPort;
 
 use super::finding::Finding;
 use super::operators::Operators;

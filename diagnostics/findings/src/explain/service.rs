@@ -2,7 +2,7 @@
 
 use service_api::labels::Selector;
 use service_client::keys;
-use service_endpoints::cache::{Hinting, Service, Slice, SliceManager};
+use service_endpoints::objects::{Hinting, Service, Slice, SliceManager};
 
 use super::code::is_ignored;
 use super::findings::Lookup;

@@ -10,7 +10,7 @@ use service_api::labels::Selector;
 use service_client::keys;
 use service_client::objects::PodSpecWire;
 use service_client::text::{Labels, Text};
-use service_endpoints::cache::NamedPort;
+use service_endpoints::objects::NamedPort;
 
 use super::strict::field;
 use crate::explain::profile::{Profile, injection};

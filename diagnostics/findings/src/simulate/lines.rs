@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use foldhash::HashMap;
-use service_endpoints::cache::Endpoint;
+use service_endpoints::objects::Endpoint;
 
 use crate::explain::planned::{Pair, difference};
 

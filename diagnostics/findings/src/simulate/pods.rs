@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use service_client::text::{Labels, Text};
-use service_endpoints::cache::Pod;
-use service_endpoints::index::PodUpdate;
+use service_endpoints::cache::PodUpdate;
+use service_endpoints::objects::Pod;
 
 use crate::explain::Snapshot;
 use crate::explain::code::Code;

@@ -8,10 +8,10 @@ use service_client::api::{Verb, Write as Request};
 use service_client::objects::SliceWire;
 use service_client::protobuf::ContentType;
 use service_client::text::{Text, Uid};
-use service_endpoints::cache::{Service, Slice, SliceManager};
+use service_endpoints::cache::endpoints::EndpointsObject;
 use service_endpoints::endpoints::plan as endpoints_plan;
-use service_endpoints::index::endpoints::EndpointsObject;
 use service_endpoints::mirroring::plan as mirroring_plan;
+use service_endpoints::objects::{Service, Slice, SliceManager};
 use service_endpoints::requests::endpoints as endpoints_request;
 use service_endpoints::requests::slices::{SliceWrite, request};
 

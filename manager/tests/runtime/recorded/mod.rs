@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::Value;
-use service_endpoints::differences::Named;
+use service_findings::differences::Named;
 use shadow::ReportedWrite;
 
 /// The cases whose writes do not count as differences, each with an explanation. In these cases, upstream's controllers ignore an object

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use service_commands::shadow::Withheld;
 use service_controller::controller::ControllerId;
-use service_endpoints::differences::{Difference, Named, RelatedObjects, name};
+use service_findings::differences::{Difference, Named, RelatedObjects, name};
 
 use super::replay::{Bindings, Replay, substitute_text};
 use super::store::{Store, split_path};

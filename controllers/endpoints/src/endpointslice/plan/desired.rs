@@ -16,12 +16,12 @@ use std::sync::Arc;
 use foldhash::HashMap;
 use service_client::text::Text;
 
-use crate::cache::{
-    AddressType, Endpoint, Hinting, Hints, NamedPort, Node, Pod, Ports, Service, Target, Traffic,
-};
+use crate::cache::verdict::{Conditions, LeftOut};
 use crate::endpointslice::inputs::{Inputs, Scope};
-use crate::index::verdict::{Conditions, LeftOut};
-use crate::target_ports;
+use crate::objects::{
+    AddressType, Endpoint, Hinting, Hints, NamedPort, Node, Pod, Ports, Service, Target, Traffic,
+    target_ports,
+};
 
 /// The desired endpoints of a Service in one IP family.
 #[derive(Debug, Default)]

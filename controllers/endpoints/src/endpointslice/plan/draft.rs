@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::cache::{Endpoint, Ports, Slice};
+use crate::objects::{Endpoint, Ports, Slice};
 
 /// What the plan does with a slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

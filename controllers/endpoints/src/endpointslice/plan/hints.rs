@@ -20,13 +20,8 @@ use std::sync::Arc;
 use service_client::text::Text;
 
 use super::draft::{Action, Draft};
-use crate::cache::{Endpoint, Hints};
-use crate::index::topology::Topology;
-
-/// The fraction by which an endpoint's traffic may exceed an even share.
-const OVERLOAD_THRESHOLD: f64 = 0.2;
-/// To stay within the overload threshold, a zone needs at least this fraction of its proportional number of endpoints.
-const MINIMUM_FRACTION: f64 = 1.0 / (1.0 + OVERLOAD_THRESHOLD);
+use crate::cache::topology::{CountByZone, Topology, minimum};
+use crate::objects::{Endpoint, Hints};
 
 /// Whether the endpoints of one IP family have hints.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,8 +80,6 @@ struct Allocation {
 }
 
 type Allocations = BTreeMap<Text, Allocation>;
-/// The number of ready endpoints that are hinted for each zone.
-pub type CountByZone = BTreeMap<Text, usize>;
 
 /// Sets the hints of all ready endpoints of an IP family, or removes all hints.
 pub(super) fn assign(drafts: &mut [Draft], topology: &Topology) -> HintOutcome {
@@ -120,23 +113,9 @@ pub(super) fn count(drafts: &[Draft]) -> CountByZone {
     hinted
 }
 
-/// Whether there are hints, and they give some zone fewer endpoints than its minimum, or the zones' shares are unknown.
-pub(crate) fn are_overloaded(hinted: &CountByZone, topology: &Topology) -> bool {
-    let total = hinted.values().sum();
-    let Topology::Shares(shares) = topology else { return total > 0 };
-    shares.iter().any(|(zone, share)| hinted.get(zone).copied().unwrap_or(0) < minimum(*share, total))
-}
-
 fn ready_endpoints(drafts: &[Draft]) -> impl Iterator<Item = &Endpoint> {
     let remaining = drafts.iter().filter(|draft| !draft.is_deleted());
     remaining.flat_map(|draft| draft.endpoints.iter()).filter(|endpoint| endpoint.is_ready())
-}
-
-/// Returns the smallest number of endpoints that keeps a zone within the overload threshold. `share` is the zone's share of the CPU, and
-/// `endpoints` is the number of ready endpoints in all zones.
-#[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss)] // counts of endpoints
-pub fn minimum(share: f64, endpoints: usize) -> usize {
-    (share * endpoints as f64 * MINIMUM_FRACTION).ceil() as usize
 }
 
 /// Step 1: divides the ready endpoints among the zones, unless there are too few to give each zone its minimum.

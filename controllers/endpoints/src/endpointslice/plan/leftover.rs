@@ -10,8 +10,8 @@ use service_client::text::{Text, Uid};
 
 use super::SlicePlan;
 use super::writes::with_trigger_time;
-use crate::cache::{AddressType, Endpoint, Protocol, Service, Slice, Target};
-use crate::index::Index;
+use crate::cache::Index;
+use crate::objects::{AddressType, Endpoint, Protocol, Service, Slice, Target};
 use crate::requests::slices::SliceWrite;
 
 /// Removes the pods that the `mirror` of the Service's Endpoints object replaces, and deletes the slices that become empty. Every other

@@ -22,11 +22,12 @@ use smallvec::SmallVec;
 
 use self::desired::DesiredEndpoints;
 use self::draft::Draft;
-use self::hints::{CountByZone, HintOutcome};
+use self::hints::HintOutcome;
 pub use self::leftover::{unmirrored_pods, without_selector};
 use super::inputs::{Inputs, Scope};
-use crate::cache::{AddressType, Slice};
-use crate::index::Namespace;
+use crate::cache::Namespace;
+use crate::cache::topology::CountByZone;
+use crate::objects::{AddressType, Slice};
 use crate::requests::slices::SliceWrite;
 
 /// The writes for a Service, and the facts that its metrics and Events report.

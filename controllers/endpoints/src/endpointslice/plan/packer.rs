@@ -23,8 +23,8 @@ use super::SlicePlan;
 use super::desired::DesiredEndpoints;
 use super::draft::{Action, Draft};
 use super::writes::slice_labels;
-use crate::cache::{AddressType, Endpoint, Hinting, Hints, Ports, Service, Slice};
 use crate::endpointslice::inputs::{Inputs, Scope};
+use crate::objects::{AddressType, Endpoint, Hinting, Hints, Ports, Service, Slice};
 
 /// Returns a draft of every existing and new slice of an IP family, and counts the changed endpoints in `plan`.
 pub(super) fn pack(

@@ -7,8 +7,8 @@ use service_client::objects::metadata::{Seconds, rfc3339};
 use service_client::text::{Labels, Text, Uid};
 
 use super::draft::{Action, Draft};
-use crate::cache::{AddressType, Owner, Service, Slice};
 use crate::endpointslice::inputs::Inputs;
+use crate::objects::{AddressType, Owner, Service, Slice};
 use crate::requests::slices::SliceWrite;
 
 /// Returns the writes for one IP family. A create and a delete are combined into one update, which reuses the old slice.

@@ -1,6 +1,6 @@
 //! Best-practice notes about Services that work. Only `check --advice` reports them.
 
-use service_endpoints::cache::TargetPort;
+use service_endpoints::objects::TargetPort;
 
 use super::{Application, Case};
 use crate::explain::code::Code;

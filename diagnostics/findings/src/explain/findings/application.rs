@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use service_client::text::{Labels, Text};
-use service_endpoints::cache::{Pod, ServicePort};
+use service_endpoints::objects::{Pod, ServicePort};
 
 use crate::explain::profile::{Configuration, Container, Profile};
 use crate::explain::related::ObjectId;

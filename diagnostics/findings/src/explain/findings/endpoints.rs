@@ -6,9 +6,9 @@ use std::net::IpAddr;
 
 use service_allocators::pools::Value;
 use service_client::keys;
-use service_endpoints::cache::{Hinting, Port, SliceManager, TargetPort};
 use service_endpoints::endpointslice::plan::unmirrored_pods;
-use service_endpoints::subsets::Subset;
+use service_endpoints::objects::subsets::Subset;
+use service_endpoints::objects::{Hinting, Port, SliceManager, TargetPort};
 
 use super::absence::{Absent, Confidence};
 use super::{Application, Case, selector};

@@ -4,8 +4,8 @@
 
 use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
 use service_client::keys::HEADLESS;
-use service_endpoints::cache::SliceManager;
 use service_endpoints::mirroring::plan::is_mirrored;
+use service_endpoints::objects::SliceManager;
 
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;

@@ -5,7 +5,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPort;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use service_api::keys::NAMESPACE_NAME;
 use service_api::labels::Selector;
-use service_endpoints::cache::{NamedPort, Protocol};
+use service_endpoints::objects::{NamedPort, Protocol};
 
 use super::absence::{self, Absent};
 use super::{Application, Case};

@@ -1,6 +1,6 @@
 //! Compares target ports and probes with the addresses on which the application listens. Those addresses are inferred from the pod spec.
 
-use service_endpoints::cache::{Pod, Protocol, ServicePort};
+use service_endpoints::objects::{Pod, Protocol, ServicePort};
 
 use super::{Application, Case};
 use crate::explain::code::Code;

@@ -34,7 +34,7 @@ use std::cell::OnceCell;
 use foldhash::{HashMap, HashSet};
 use k8s_openapi::api::core::v1 as core;
 use service_client::text::Labels;
-use service_endpoints::cache::{NamedPort, Pod, Service, TargetPort};
+use service_endpoints::objects::{NamedPort, Pod, Service, TargetPort};
 
 use self::absence::Absent;
 use self::application::Application;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::jiff::Timestamp;
-use service_endpoints::cache::{Service, Slice, SliceManager};
+use service_endpoints::objects::{Service, Slice, SliceManager};
 
 use super::Case;
 use crate::explain::code::Code;

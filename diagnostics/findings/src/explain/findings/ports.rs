@@ -3,7 +3,7 @@
 //! An undeclared port name is a problem, because no endpoint gets the port. An undeclared port number is only a warning, because a
 //! container may listen on a port that it does not declare.
 
-use service_endpoints::cache::{NamedPort, ServicePort, TargetPort};
+use service_endpoints::objects::{NamedPort, ServicePort, TargetPort};
 
 use super::{Application, Backends, Case, listeners};
 use crate::explain::code::Code;

@@ -1,6 +1,6 @@
 //! Selectors that match the wrong workload or additional workloads, in cases that the port checks do not detect.
 
-use service_endpoints::cache::TargetPort;
+use service_endpoints::objects::TargetPort;
 
 use super::{Application, Case};
 use crate::explain::code::Code;

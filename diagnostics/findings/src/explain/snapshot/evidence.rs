@@ -11,10 +11,9 @@ use service_allocators::load_balancer::{ANNOUNCED_CONDITION, condition, is_load_
 use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{ClusterFamilies, Family};
 use service_client::text::Text;
-use service_endpoints::cache::{NamedPort, Pod, Service, SliceManager};
+use service_endpoints::objects::{NamedPort, Pod, Service, SliceManager};
 
 use super::{Snapshot, Subject};
-
 use crate::explain::code::IGNORE_ANNOTATION;
 use crate::explain::kind::Kind;
 use crate::explain::nodes::Node;

@@ -30,13 +30,12 @@ use service_client::objects::{
     AddressWire, EndpointsWire, IpAddressWire, MetaWire, ServiceWire, SliceWire, SubsetWire, partial,
 };
 use service_client::text::{Labels, Text};
-use service_endpoints::cache::{Interners, Pod};
-use service_endpoints::differences::is_hand_written;
+use service_endpoints::cache::Index;
+use service_endpoints::cache::endpoints::EndpointsObject;
+use service_endpoints::cache::slice_set::SliceSet;
 use service_endpoints::endpointslice::authors::SliceAuthors;
-use service_endpoints::index::Index;
-use service_endpoints::index::endpoints::EndpointsObject;
-use service_endpoints::index::slice_set::SliceSet;
-use service_endpoints::subsets::{Subset, SubsetAddress};
+use service_endpoints::objects::subsets::{Subset, SubsetAddress};
+use service_endpoints::objects::{Interners, Pod};
 
 pub(crate) use self::allocations::record as record_values;
 use self::events::ObjectEvent;
@@ -45,11 +44,11 @@ pub(crate) use self::pods::declared_ports;
 use super::claims;
 use super::details::{ForeignSlice, PodDetail};
 use super::kind::Kind;
-
 use super::probe_kills::ProbeFailure;
 use super::related::{Key, ObjectId, Related, selects};
 use super::report::EventSummary;
 use super::wire::{EventWire, HistoryWire};
+use crate::differences::is_hand_written;
 
 /// The object or objects to explain. The subject determines how much of each object is kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -401,7 +400,7 @@ impl Snapshot {
                 .subject
                 .may_include_service(&meta.namespace, label(&meta, keys::SERVICE_NAME).unwrap_or_default())
             {
-                self.published_in.extend(service_endpoints::cache::manager(&meta).map(|_| meta.namespace));
+                self.published_in.extend(service_endpoints::objects::manager(&meta).map(|_| meta.namespace));
                 return Ok(());
             }
         }
@@ -427,7 +426,7 @@ impl Snapshot {
             self.listed_in.insert((key.0.clone(), service.to_owned()), format!("EndpointSlice {}", key.1));
         }
         self.health.add_slice(&wire, service, json);
-        if service_endpoints::cache::manager(meta).is_none() {
+        if service_endpoints::objects::manager(meta).is_none() {
             self.foreign_by_service
                 .entry((key.0.clone(), service.to_owned()))
                 .or_default()

@@ -10,9 +10,9 @@ use service_client::objects::{
     ContainerPortWire, MetaWire, NodeWire, Pair, Pairs, PodSpecWire, PodWire, partial,
 };
 use service_client::text::{Labels, Text};
-use service_endpoints::cache::{NamedPort, Pod};
-use service_endpoints::index::PodUpdate;
-use service_endpoints::index::slice_set::SliceSet;
+use service_endpoints::cache::PodUpdate;
+use service_endpoints::cache::slice_set::SliceSet;
+use service_endpoints::objects::{NamedPort, Pod};
 
 use super::evidence::is_redacted;
 use super::{Snapshot, Subject, read};

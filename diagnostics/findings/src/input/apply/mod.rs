@@ -13,7 +13,7 @@ use service_client::keys;
 use service_client::objects::metadata::label;
 use service_client::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
 use service_client::text::{Labels, Text};
-use service_endpoints::cache::Pod;
+use service_endpoints::objects::Pod;
 
 use super::workload::{MAX_PODS, Workload, node, start_on_node};
 use crate::explain::absence::{Absent, adjust_severity};
@@ -141,7 +141,7 @@ fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_j
         snapshot.index.delete_endpoints(&metadata.namespace, &metadata.name);
         snapshot.related.manual_endpoints.insert((metadata.namespace.clone(), metadata.name.clone()));
         metadata.name.clone()
-    } else if kind == Kind::EndpointSlice && service_endpoints::cache::manager(&metadata).is_none() {
+    } else if kind == Kind::EndpointSlice && service_endpoints::objects::manager(&metadata).is_none() {
         label(&metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned()
     } else {
         return snapshot.add(kind, json);

@@ -1,0 +1,59 @@
+//! Reports the endpoints that are kept during a node disruption. [`EndpointRules`] decides which those are.
+//!
+//! Their pods may really be dead, so the Service must not look healthy: it gets its own verdict in the log, a warning Event and a place in a gauge.
+
+use foldhash::HashSet;
+use service_client::keys::KEEP_ENDPOINTS;
+use service_controller::controller::Key;
+use service_controller::reconcile::Attempt;
+
+use crate::cache::Index;
+use crate::cache::verdict::EndpointRules;
+use crate::log::verdict::{can_be_kept, kept_in};
+use crate::objects::Endpoint;
+use crate::state::State;
+
+/// Warns of kept endpoints, and of an invalid annotation.
+pub(crate) fn warn(attempt: &Attempt, index: &Index, rules: &EndpointRules<'_>) {
+    let service = rules.service;
+    let warn = |reason, message| attempt.warn(service.warning(reason, message), ());
+    if let Some(pod) = rules.kept().iter().find_map(|(_, pods)| pods.first()) {
+        let (name, node) = (&pod.name, pod.node.as_deref().unwrap_or_default());
+        warn(
+            "EndpointsKept",
+            format!(
+                "No pod is known to be ready, so traffic still goes to pods whose kubelets have stopped reporting, such as Pod {name} \
+                 on Node {node}. They may be dead; repair or delete their Nodes"
+            ),
+        );
+    }
+    if index.options.keep_during_node_disruption && matches!(service.keep_endpoints, Some(Err(_))) {
+        warn(
+            "InvalidKeepEndpoints",
+            format!(
+                "The annotation {KEEP_ENDPOINTS} must be \"true\" or \"false\"; until then, no endpoint is kept"
+            ),
+        );
+    }
+}
+
+/// Counts the Services whose endpoints are kept.
+pub(crate) fn count_services(state: &State) -> usize {
+    let index = &state.index;
+    let services = index.namespaces.values().flat_map(|namespace| namespace.services.values());
+    services.filter(|service| !EndpointRules::new(index, service).kept().is_empty()).count()
+}
+
+impl State {
+    /// Whether the stored slices send all traffic of an IP family to endpoints that are kept, or that are about to be withdrawn.
+    pub(crate) fn depends_on_doubtful_endpoints(&self, key: &Key) -> bool {
+        let Some(service) = self.index.service(&key.namespace, &key.name) else { return false };
+        let (rules, slices) = (EndpointRules::new(&self.index, service), self.slices(key));
+        let withdrawn: HashSet<_> = rules.withdrawn().map(|pod| &pod.name).collect();
+        let is_doubtful = |endpoint: &Endpoint| {
+            can_be_kept(&self.index, &rules, endpoint)
+                || endpoint.pod().is_some_and(|pod| withdrawn.contains(pod))
+        };
+        service.slice_families().iter().any(|family| kept_in(*family, service, &slices, &is_doubtful) > 0)
+    }
+}

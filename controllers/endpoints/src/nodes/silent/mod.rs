@@ -1,0 +1,103 @@
+//! Finds the silent Nodes for `--withdraw-unreachable-nodes`, and reports them. `silence` has the rule, and [`EndpointRules`] decides what
+//! happens to their pods.
+//!
+//! [`EndpointRules`]: crate::cache::verdict::EndpointRules
+
+mod checker;
+mod confirm;
+mod connection;
+mod silence;
+
+use std::sync::Arc;
+
+use service_client::objects::{Lenient, NodeLease, NodeLeaseSpec};
+use service_client::text::Text;
+use service_client::watch::cache::Cache;
+use service_client::watch::stream::{Selectors, WatchEvent};
+use service_controller::controller::{ControllerId, Key};
+use service_controller::reconcile::pacing::Urgency;
+use service_controller::reconcile::{Attempt, WorkItem};
+use service_controller::report::trigger::Event;
+use service_controller::startup::Runtime;
+use tokio::task::JoinSet;
+
+use self::checker::Checker;
+use crate::cache::Index;
+use crate::cache::verdict::EndpointRules;
+use crate::context::Context;
+use crate::state::State;
+
+const FLAG: &str = "--withdraw-unreachable-nodes";
+
+/// Starts the watch of Leases. Neither readiness nor any reconcile waits for it.
+pub(crate) fn start(runtime: &mut Runtime, context: Arc<Context>) {
+    context.state.lock().index.check_nodes();
+    let leases = runtime.optional_watch::<NodeLease>(FLAG);
+    let checker = Arc::new(Checker::new(context, runtime.events().clone()));
+    let mut cache = Cache::<NodeLeaseSpec>::default();
+    let mut tasks = JoinSet::new();
+    let selectors = Selectors { fields: Some("metadata.namespace=kube-node-lease".to_owned()), labels: None };
+    runtime.follow_selected(leases, &[], selectors, move |event: WatchEvent<Lenient<NodeLease>>| {
+        for (name, _) in cache.apply(event, |lease| Some(lease.spec)) {
+            let lease = cache.get(&name).cloned();
+            if let Some(task) = checker.set_lease(name.name, lease) {
+                tasks.spawn(task);
+            }
+        }
+        // The runtime supervises this handler, but not its tasks.
+        while let Some(result) = tasks.try_join_next() {
+            if let Some(panic) = result.err().and_then(|error| error.try_into_panic().ok()) {
+                std::panic::resume_unwind(panic);
+            }
+        }
+    });
+}
+
+impl State {
+    pub(crate) fn set_silent(&mut self, node: &Text, is_silent: bool) {
+        let urgency = if is_silent { Urgency::Removal } else { Urgency::Now };
+        for (namespace, service) in self.index.set_silent(node, is_silent) {
+            for controller in [ControllerId::Slices, ControllerId::Endpoints] {
+                let key = Key::new(controller, &namespace, &service);
+                self.enqueue(WorkItem::new(key, urgency, Event::NodeChanged).about(Some(node)));
+            }
+        }
+        for (namespace, service) in self.index.services_with_share_of(node) {
+            let key = Key::new(ControllerId::Slices, &namespace, &service);
+            self.enqueue(WorkItem::new(key, Urgency::Now, Event::ZoneShares).about(Some(node)));
+        }
+    }
+}
+
+/// Warns if a Service still sends traffic to a silent Node. That is expected of an exempt Service, unless it has no other Ready pod.
+pub(crate) fn warn_of_traffic(attempt: &Attempt, index: &Index, rules: &EndpointRules<'_>) {
+    let service = rules.service;
+    let Some(pod) = index.serving_on_silent_nodes(rules).min_by_key(|pod| &pod.name) else { return };
+    let mut pods = index
+        .namespace(&service.namespace)
+        .into_iter()
+        .flat_map(|objects| objects.pods.pods_of(&service.name));
+    let why = if !service.is_never_withdrawn() {
+        "too few other pods would remain"
+    } else if pods.any(|pod| pod.ready && pod.node.as_deref().is_some_and(|node| !index.is_silent(node))) {
+        return;
+    } else {
+        "the Service is exempt"
+    };
+    let (name, node) = (&pod.name, pod.node.as_deref().unwrap_or_default());
+    let message = format!(
+        "Traffic still goes to pods on silent Nodes, such as Pod {name} on Node {node}, because {why}. They may be dead; repair or delete their Nodes"
+    );
+    attempt.warn(service.warning("EndpointsOnSilentNode", message), ());
+}
+
+/// Shadow mode and `diff` check no Node, so they report the pods that they assume to be withdrawn.
+pub(crate) fn warn_of_assumption(attempt: &Attempt, rules: &EndpointRules<'_>) {
+    if let Some(pod) = rules.withdrawn().min_by_key(|pod| &pod.name) {
+        let (name, node) = (&pod.name, pod.node.as_deref().unwrap_or_default());
+        let message = format!(
+            "Pod {name} is Ready but does not serve, so it was possibly withdrawn because its Node {node} is silent"
+        );
+        attempt.warn(rules.service.warning("PossiblyWithdrawn", message), node);
+    }
+}
