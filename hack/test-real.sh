@@ -45,6 +45,12 @@ extended=(
     # These wait for two minutes, or send a million datagrams. Smaller tests cover the delay and the sets of clients.
     after_two_minutes_without_kube_proxy_only_a_missing_mode_prevents_the_takeover
     a_million_clients_of_one_service_do_not_end_the_affinity_of_another
+    # These measure the webhook under faults, and need an idle machine. CI tests a replica that has lost its permissions.
+    no_create_fails_from_a_minute_after_one_of_two_replicas_was_cut_off
+    a_restart_of_the_api_server_makes_no_replica_unready_and_fails_no_create
+    a_slow_server_fails_no_more_creates_than_with_webhooks_that_do_nothing
+    # This also runs with Kubernetes 1.34, and another test runs the conditions on 1.30.
+    a_request_calls_the_webhook_exactly_if_it_gains_a_value::case_2
     # This waits for upstream's delayed syncs after each step. A unit test covers the same rule.
     differential::zones::
     # This also runs without the idle time.
@@ -79,6 +85,7 @@ extended=(
     traffic_survives_the_migration_upgrades_a_reboot_and_the_rollback
     traffic_survives_single_components_and_a_failed_installation
     traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node
+    the_webhook_is_installed_only_if_it_can_start_and_every_outage_ends
 )
 skip_extended=("${extended[@]/#/--skip=}")
 # CI runs these only on the lab. The stage "extended" runs them on kube-apiserver.
@@ -212,6 +219,7 @@ for stage; do
         PORT_SEEDS=20 step run --test=lab -- --ignored --nocapture port_changes::
         TIMELINE_SEEDS=1000 step run --test=controllers -- timeline::
         ADMISSION_SEEDS=310 step run --test=allocation -- --nocapture agreement::every_decider
+        CONDITION_SEEDS=300 step run --test=allocation -- --ignored --nocapture admission::conditions::a_request_calls
         CONTROL_SEEDS=100 step run --test=allocation -- --ignored --nocapture --test-threads=1 control::
         ANNOUNCER_SEEDS=100 step run --test=network -- --ignored no_connection_hangs_or_is_reset_without_a_cause
         ;;

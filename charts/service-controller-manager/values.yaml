@@ -42,9 +42,9 @@ controllers:
   # enabled:
   # Set this if you run the controllers as static pods, as recommended on kubeadm. The chart then monitors those, and installs no Deployment.
   staticPod: false
-  # Keep a Service's endpoints while the kubelets of all its pods are cut off. Read about the harms in docs/endpoints.md first.
+  # Keep a Service's endpoints while the kubelets of all its pods are cut off. Read about the harms in docs/node-disruptions.md first.
   keepEndpointsDuringNodeDisruption: false
-  # Withdraw a dead Node's pods within seconds. The controllers then watch Leases, and connect to the kubelets. Read docs/endpoints.md first.
+  # Withdraw a dead Node's pods within seconds. The controllers then watch Leases, and connect to the kubelets. Read docs/node-disruptions.md first.
   withdrawUnreachableNodes: false
   replicas: 2
   networkPolicy: false
@@ -58,11 +58,13 @@ ledger:
 
 # Allocates cluster IPs and node ports from ServicePools.
 webhook:
-  # Required. Set it to true if you use ServicePools, NodePortRanges or NodePorts of your own.
+  # Required. Set it to true if you use ServicePools, NodePortRanges or NodePorts of your own, once the pod network works.
   # enabled:
   replicas: 2
   # While the webhook is down, reject requests that allocate, except in kube-system and its own namespace. With false, they miss their pools.
   strict: true
+  # The Services of these namespaces follow the rules while the webhook is up, and miss their pools instead of failing while it is down.
+  exemptNamespaces: []
   # `helm upgrade --reuse-values` from a release before 0.11.0 lacks this, and then accepts `strict: false` only if you set this too.
   strictByDefault: true
   # The API server must be able to reach this port of the pods.

@@ -107,7 +107,9 @@ spec:
             - {name: metrics, containerPort: 10257}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics, scheme: HTTPS}
-            periodSeconds: 2
+            # A replica that reports itself unready has already been refusing requests for 35 s.
+            periodSeconds: 1
+            failureThreshold: 2
             timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /livez, port: metrics, scheme: HTTPS}

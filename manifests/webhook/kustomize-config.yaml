@@ -7,3 +7,9 @@ nameReference:
     fieldSpecs:
       - {kind: MutatingWebhookConfiguration, path: webhooks/namespaceSelector/matchExpressions/values}
       - {kind: ValidatingWebhookConfiguration, path: webhooks/namespaceSelector/matchExpressions/values}
+# The replicas and their permissions refer to objects by names that kustomize cannot update, so a renamed webhook would reject every Service.
+# These paths lead through a string in own-namespace.yaml, which fails the build.
+namePrefix:
+  - {kind: WebhookNamespace, path: theWebhookCannotBeRenamed/removeNamePrefix}
+nameSuffix:
+  - {kind: WebhookNamespace, path: theWebhookCannotBeRenamed/removeNameSuffix}

@@ -45,22 +45,22 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "No metrics from the webhook; while it is down, pools are ignored or, if it is strict, Services are rejected"
+            summary: "No metrics from the webhook; while it is down, requests that allocate are rejected unless it fails open"
             description: "Either no replica is running, or Prometheus is not bound to the ClusterRole service-controller-manager-metrics."
         # Only kube-apiserver's metrics show a webhook that runs but cannot be reached.
         # kube-apiserver creates each series at its first failure, which `increase` misses, so a new series counts too.
         - alert: ServiceWebhookUnreachable
           expr: >-
-            sum(increase(apiserver_admission_webhook_fail_open_count{name=~"(mutate|validate).service-control-plane.io"}[10m])) > 0
-            or sum(increase(apiserver_admission_webhook_rejection_count{name=~"(mutate|validate).service-control-plane.io", error_type="calling_webhook_error"}[10m])) > 0
-            or sum(apiserver_admission_webhook_fail_open_count{name=~"(mutate|validate).service-control-plane.io"}
+            sum(increase(apiserver_admission_webhook_fail_open_count{name=~"(mutate|validate|exempt).service-control-plane.io"}[10m])) > 0
+            or sum(increase(apiserver_admission_webhook_rejection_count{name=~"(mutate|validate|exempt).service-control-plane.io", error_type="calling_webhook_error"}[10m])) > 0
+            or sum(apiserver_admission_webhook_fail_open_count{name=~"(mutate|validate|exempt).service-control-plane.io"}
             unless last_over_time(apiserver_admission_webhook_fail_open_count[1h] offset 10m)) > 0
-            or sum(apiserver_admission_webhook_rejection_count{name=~"(mutate|validate).service-control-plane.io", error_type="calling_webhook_error"}
+            or sum(apiserver_admission_webhook_rejection_count{name=~"(mutate|validate|exempt).service-control-plane.io", error_type="calling_webhook_error"}
             unless last_over_time(apiserver_admission_webhook_rejection_count[1h] offset 10m)) > 0
           labels:
             severity: warning
           annotations:
-            summary: "kube-apiserver failed to call the webhook, so Services bypassed their pools or were rejected"
+            summary: "kube-apiserver failed to call the webhook, so Services were rejected or, where it fails open, bypassed their pools"
             description: "Check that the webhook's pods are Ready, and that no firewall blocks the API server from their port 9443."
         - alert: ServiceWebhookCannotClaim
           expr: sum(increase(service_webhook_claim_failures_total[10m])) > 0

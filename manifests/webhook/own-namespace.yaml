@@ -5,3 +5,4 @@ kind: WebhookNamespace
 metadata:
   name: OWN_NAMESPACE
   annotations: {config.kubernetes.io/local-config: "true"}
+theWebhookCannotBeRenamed: see kustomize-config.yaml

@@ -20,19 +20,8 @@ Argo CD also runs the hook before the first installation, so it brings its own a
     {{- $objects = append $objects (dict "apiVersion" "v1" "kind" "ConfigMap" "metadata" (dict "name" $name "namespace" $namespace) "data" .) -}}
     {{- $_ = set (first $pod.spec.volumes).configMap "name" $name -}}
   {{- end -}}
-
-  {{- /* A Job's pod is immutable. Helm deletes the previous Job, but a tool that applies the output of `helm template` may not. */ -}}
-  {{- $jobName := print $name "-image-and-flags" -}}
-  {{- if not (lookup "v1" "Namespace" "" $namespace) }}{{ $jobName = print $jobName "-" (toJson $pod | sha256sum | trunc 8) }}{{ end -}}
-  {{- $job := dict "apiVersion" "batch/v1" "kind" "Job" "metadata" (dict "name" $jobName "namespace" $namespace) -}}
-  {{- $_ = set $job "spec" (dict "backoffLimit" 0 "activeDeadlineSeconds" 600 "ttlSecondsAfterFinished" 600 "template" $pod) -}}
-
-  {{- range append $objects $job -}}
-    {{- $hook := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
-    {{- if eq .kind "Job" }}{{ $_ = set (set $hook "helm.sh/hook-weight" "0") "helm.sh/hook-output-log-policy" "hook-failed" }}{{ end -}}
-    {{- $_ = set .metadata "annotations" $hook -}}
-    {{- include "scm.print" (dict "root" $.root "component" "proxy-check" "object" .) -}}
-  {{- end -}}
+  {{- $job := print $name "-image-and-flags" -}}
+  {{- include "scm.hook" (dict "root" .root "component" "proxy-check" "events" "pre-upgrade" "job" $job "pod" $pod "objects" $objects) -}}
 {{- end -}}
 {{- end -}}
 

@@ -1,5 +1,45 @@
 {{- define "scm.webhook.edit" -}}
-{{- if and .object.webhooks (eq (toString .values.strict) "false") }}{{ $_ := set (first .object.webhooks) "failurePolicy" "Ignore" }}{{ end -}}
+{{- $isStrict := ne (toString .values.strict) "false" -}}
+{{- if and $isStrict (eq .object.kind "Deployment") }}{{ include "scm.webhook.check" . }}{{ end -}}
+{{- if .object.webhooks -}}
+  {{- $main := first .object.webhooks -}}
+  {{- with .values.exemptNamespaces -}}
+    {{- /* kube-apiserver gives a request 34 s, in which both stages and a reinvocation must be able to time out. */ -}}
+    {{- $exempt := mergeOverwrite (deepCopy $main) (dict "name" "exempt.service-control-plane.io" "failurePolicy" "Ignore" "timeoutSeconds" 10) -}}
+    {{- range $operator, $selector := dict "In" $exempt.namespaceSelector "NotIn" $main.namespaceSelector -}}
+      {{- $requirement := dict "key" "kubernetes.io/metadata.name" "operator" $operator "values" $.values.exemptNamespaces -}}
+      {{- $_ := set $selector "matchExpressions" (append $selector.matchExpressions $requirement) -}}
+    {{- end -}}
+    {{- $_ := set $.object "webhooks" (append $.object.webhooks $exempt) -}}
+  {{- end -}}
+  {{- if not $isStrict -}}
+    {{- /* Every request waits out both timeouts if no replica can be reached. The last values of a pool can take 5 s to become free. */ -}}
+    {{- $_ := set (set $main "failurePolicy" "Ignore") "timeoutSeconds" (hasPrefix "Mutating" .object.kind | ternary 8 2) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+A webhook that fails closed and cannot start rejects every new Service. So until the cluster has one, this hook starts the program in a pod
+like a replica's. With --help, it checks its flags and exits. The account has no permissions.
+*/}}
+{{- define "scm.webhook.check" -}}
+{{- $installed := lookup "admissionregistration.k8s.io/v1" "MutatingWebhookConfiguration" "" "service-control-plane" -}}
+{{- if ne (dig "webhooks" (list dict) $installed | first | dig "failurePolicy" "") "Fail" -}}
+  {{- $name := "service-webhook-check" -}}
+  {{- $pod := deepCopy .spec.template -}}
+  {{- /* The webhook's Service must not select this pod, and running replicas must not keep it off their nodes. */ -}}
+  {{- $_ := mergeOverwrite $pod.metadata.labels (dict "app" $name "app.kubernetes.io/component" "webhook-check") -}}
+  {{- $_ = unset ($pod.spec.affinity | default dict) "podAntiAffinity" -}}
+  {{- $container := omit (first $pod.spec.containers) "ports" "readinessProbe" "livenessProbe" -}}
+  {{- $_ = set $container "args" (append $container.args "--help") -}}
+  {{- $changes := dict "containers" (list $container) "serviceAccountName" $name "automountServiceAccountToken" false "restartPolicy" "Never" -}}
+  {{- $_ = set $pod "spec" (merge $changes (omit $pod.spec "containers" "initContainers" "topologySpreadConstraints")) -}}
+  {{- $account := dict "apiVersion" "v1" "kind" "ServiceAccount" "metadata" (dict "name" $name "namespace" .object.metadata.namespace) -}}
+  {{- /* If the pod never starts, Helm prints nothing but the Job's name, so that gives the likely causes. */ -}}
+  {{- $job := print $name "-image-pull-and-scheduling" -}}
+  {{- include "scm.hook" (dict "root" .root "component" "webhook-check" "events" "pre-install,pre-upgrade" "job" $job "pod" $pod "objects" (list $account)) -}}
+{{- end -}}
 {{- end -}}
 
 {{- if .Values.webhook.enabled }}

@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
 use service_allocation::ledger;
 use service_allocation::webhook::rotation::{CertificateRotator, Source};
-use service_allocation::webhook::{Replica, Settings, Webhook, WebhookMetrics, server};
+use service_allocation::webhook::{Replica, Settings, Webhook, WebhookMetrics, readiness, server};
 use service_client::connect::{self, ClientHooks};
 use service_controller::readiness::Readiness;
 use service_controller::report::metrics::WatchMetrics;
@@ -72,6 +72,9 @@ pub(super) async fn run(args: WebhookArgs) -> Result<(), CommandError> {
     };
     let caches_pending = admin_state.readiness.wait_for("caches");
     let certificate_pending = admin_state.readiness.wait_for("certificate");
+    let disconnect = Arc::default();
+    let follow_watches =
+        readiness::follow_watches(watches.health().clone(), admin_state.readiness.clone(), &disconnect);
     let admin = tokio::spawn(admin.serve(admin_state, shutdown.child_token()));
     tokio::spawn(admin_certificate.keep_fresh());
     let webhook = Webhook::new(&Settings { node_ports: args.service_node_port_range, share }, metrics);
@@ -88,8 +91,10 @@ pub(super) async fn run(args: WebhookArgs) -> Result<(), CommandError> {
     let (replica, replica_task) = Replica::new(webhook, client.clone(), &service.namespace, &service.name);
     let replica_task = tokio::spawn(replica_task);
     let certificate_rotation = certificate_rotator.run(client, certificate_pending, shutdown.clone());
-    let serving = server::serve(listener, replica, certificate, signal, shutdown.clone());
+    let serving =
+        server::serve(listener, replica, certificate, signal, Arc::clone(&disconnect), shutdown.clone());
     tokio::select! {
+        () = follow_watches => {}
         _ = async { tokio::join!(cache_updates, certificate_rotation, serving) } => {}
         Err(error) = replica_task => std::panic::resume_unwind(error.into_panic()),
     }

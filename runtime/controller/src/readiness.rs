@@ -12,6 +12,8 @@ const STALE_AFTER: Duration = Duration::from_secs(5);
 
 /// The name of the readiness check that passes when this replica can use its Lease.
 pub(crate) const LEASE_CHECK: &str = "lease";
+/// The name of the readiness check that passes while a replica of the webhook can watch the rules of allocation.
+pub const RULES_CHECK: &str = "rules";
 
 /// The readiness checks of the process. Clones share the same checks.
 #[derive(Debug, Clone, Default)]
@@ -70,6 +72,7 @@ impl Readiness {
             _ if name == LEASE_CHECK => {
                 format!("[-]{name} failed: the Lease cannot be used; see the log\n")
             }
+            _ if name == RULES_CHECK => format!("[-]{name} failed: a watch keeps failing; see the log\n"),
             _ => format!("[-]{name} failed: its first list is not complete\n"),
         };
         let stale = self.stale_kinds().map(|kinds| format!("[-]watches failed: stale caches of {kinds}\n"));

@@ -168,6 +168,12 @@ impl RealServer {
         wait_ready(&mut self.processes[0], &self.target).await
     }
 
+    /// Like [`Self::restart`], but with other ranges.
+    pub async fn restart_with(&mut self, options: ServerOptions) -> Result<(), LaunchError> {
+        self.setup = Some(Setup { options, ..self.setup()? });
+        self.restart().await
+    }
+
     /// Saves a snapshot of etcd for [`Self::restore`].
     pub async fn snapshot(&self) -> Result<(), LaunchError> {
         self.setup()?.etcdctl(&["snapshot", "save", "snapshot"]).await

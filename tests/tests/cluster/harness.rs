@@ -143,6 +143,12 @@ impl Cluster {
         self.run_guide_section("The controllers");
     }
 
+    /// Adds the webhook to the chart's release, once the other components run.
+    pub(crate) fn add_webhook(&self) {
+        self.sh("kubectl -n kube-system rollout status deployments,daemonsets -l app.kubernetes.io/instance=service-controller-manager");
+        self.sh(&commands("webhook.md", "Install it"));
+    }
+
     /// Creates the Deployment and the NodePort Service `default/web`.
     pub(crate) fn deploy_web(&self) {
         self.sh("kubectl apply -f hack/cluster/web.yaml; kubectl rollout status deployment/web");

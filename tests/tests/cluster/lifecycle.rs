@@ -56,6 +56,7 @@ fn the_kind_guide_works_on_a_helm_installation() {
     let install = commands("other-installations.md", "Start a new cluster");
     // On kind, the controllers are a Deployment.
     cluster.sh(&format!("{} --set controllers.staticPod=false,controllers.enabled=true", install.trim_end()));
+    cluster.add_webhook();
     cluster.sh(ADD_COMPONENTS);
     cluster.assert_conntrack_timeouts("n2");
     cluster.create_pool_and_wait();

@@ -15,3 +15,4 @@ mod probe;
 mod scrapes;
 mod upgrade;
 mod verify;
+mod webhook;

@@ -200,6 +200,7 @@ fn migrates(cluster: &Cluster) {
         cluster.on_node("n2", "nft list ruleset").contains("10.244.0.0/20"),
         "the proxy should use the pod range from kube-proxy's configuration"
     );
+    cluster.add_webhook();
     cluster.create_pool_and_wait();
     cluster.sh("kubectl expose deployment web --name=pooled --type=NodePort --port=8080");
     cluster.assert_in_pool("pooled");

@@ -40,6 +40,7 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
         "{} --set controllers.staticPod=false,controllers.enabled=true,commonLabels.team=network",
         install.trim_end()
     ));
+    cluster.add_webhook();
     // Pin the workload to `n1`, because the test later breaks `n2`.
     cluster.sh(r"sed -i -E 's|^( *)automountServiceAccountToken.*|&\n\1nodeSelector: {kubernetes.io/hostname: n1}|' hack/cluster/{web,traffic}.yaml");
     cluster.deploy_web();
@@ -47,7 +48,7 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
 
     rejects_too_little_memory(&cluster);
     changes_a_flag(&cluster);
-    cluster.sh(&commands("upgrade.md", "Roll back").replace("REVISION", "1"));
+    cluster.sh(&commands("upgrade.md", "Roll back").replace("REVISION", "2"));
     await_proxies_with_the_flag(&cluster, "");
     let left = cluster
         .sh("kubectl -n kube-system get jobs,serviceaccounts,clusterroles,clusterrolebindings -o name");
@@ -127,7 +128,7 @@ fn rejects_bad_values_and_rolls_back(cluster: &Cluster) {
     ] {
         assert_rejected(cluster, flags, expected);
     }
-    cluster.sh("helm rollback service-controller-manager 1 --namespace kube-system");
+    cluster.sh("helm rollback service-controller-manager 2 --namespace kube-system");
 }
 
 fn upgrades_the_working_node(cluster: &Cluster) {
@@ -137,7 +138,7 @@ fn upgrades_the_working_node(cluster: &Cluster) {
 }
 
 fn removes_the_flag_with_kubectl(cluster: &Cluster) {
-    cluster.sh("helm get values service-controller-manager --namespace kube-system --revision=1 -o yaml |
+    cluster.sh("helm get values service-controller-manager --namespace kube-system --revision=2 -o yaml |
         helm template service-controller-manager charts/service-controller-manager -f - >rendered.yaml");
     cluster.sh(&commands("upgrade.md", "With helm template"));
     cluster.sh("kubectl -n kube-system rollout status daemonset/service-node-proxy");

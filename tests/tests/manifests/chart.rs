@@ -353,16 +353,92 @@ fn assert_exempt(objects: &[Value], namespace: &str) {
 }
 
 #[rstest]
-#[case("", "Fail")]
-#[case("--set webhook.strict=null", "Fail")]
-#[case("--set webhook.strict=false", "Ignore")]
+#[case("", "Fail", [20, 20])]
+#[case("--set webhook.strict=null", "Fail", [20, 20])]
+#[case("--set webhook.strict=false", "Ignore", [8, 2])]
 #[ignore = "needs helm"]
-fn the_webhook_fails_closed_unless_it_is_told_not_to(#[case] flags: &str, #[case] policy: &str) {
+fn the_webhook_fails_closed_unless_it_is_told_not_to(
+    #[case] flags: &str,
+    #[case] policy: &str,
+    #[case] timeouts: [u8; 2],
+) {
     let chart = normalized(template(flags).unwrap());
-    for kind in ["Mutating", "Validating"] {
+    for (kind, timeout) in ["Mutating", "Validating"].into_iter().zip(timeouts) {
         let webhooks = &chart[&format!("{kind}WebhookConfiguration/service-control-plane")]["webhooks"];
         assert_eq!([&webhooks[0]["failurePolicy"], &webhooks[1]["failurePolicy"]], [policy, "Ignore"]);
+        assert_eq!(webhooks[0]["timeoutSeconds"], timeout);
     }
+    assert_eq!(chart.contains_key(WEBHOOK_JOB), policy == "Fail");
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn the_webhooks_check_runs_where_a_replica_would_and_contacts_nothing() {
+    let values = "--set webhook.nodeSelector.role=system,webhook.tolerations[0].key=system,webhook.extraVolumes[0].name=tls \
+        --set webhook.hostNetwork=true,webhook.securePort=9,webhook.extraArgs[0]=--v=2,imagePullSecrets[0].name=registry \
+        --set webhook.affinity.nodeAffinity.x=y,webhook.affinity.podAntiAffinity.x=y";
+    let chart = normalized(template(values).unwrap());
+    let (check, replica) = (pod(&chart, WEBHOOK_JOB), pod(&chart, WEBHOOK));
+    for field in
+        "nodeSelector tolerations volumes hostNetwork imagePullSecrets priorityClassName securityContext \
+        affinity/nodeAffinity containers/0/image containers/0/resources containers/0/securityContext"
+            .split(' ')
+    {
+        assert_eq!(
+            check.pointer(&format!("/{field}")).unwrap(),
+            replica.pointer(&format!("/{field}")).unwrap()
+        );
+    }
+    for field in ["/initContainers", "/affinity/podAntiAffinity", "/containers/0/ports"] {
+        assert!(check.pointer(field).is_none() && replica.pointer(field).is_some(), "{field}");
+    }
+    assert_eq!(check["automountServiceAccountToken"], false);
+    let label = &chart[WEBHOOK_JOB]["spec"]["template"]["metadata"]["labels"]["app"];
+    assert_ne!(*label, chart["Service/service-webhook"]["spec"]["selector"]["app"]);
+
+    for (flag, succeeds) in [("--v=2", true), ("--absent", false), ("--shutdown-delay-duration=soon", false)]
+    {
+        let objects = template(&format!("--set webhook.extraArgs[0]={flag}")).unwrap();
+        let job = objects.iter().find(|object| object["kind"] == "Job").unwrap();
+        let args: Vec<String> =
+            serde_json::from_value(job["spec"]["template"]["spec"]["containers"][0]["args"].clone()).unwrap();
+        let result = sh(&format!("{} {}", env!("CARGO_BIN_EXE_control-plane-under-test"), args.join(" ")));
+        assert_eq!(result.is_ok(), succeeds, "{result:?}");
+    }
+}
+
+/// Builds a kustomization that lies next to a copy of `manifests`.
+fn build_overlay(kustomization: &str) -> Result<Vec<Value>, String> {
+    let overlay = tempfile::tempdir().unwrap();
+    std::fs::write(overlay.path().join("kustomization.yaml"), kustomization).unwrap();
+    sh(&format!("cp -R manifests '{0}'; kubectl kustomize '{0}'", overlay.path().display()))
+        .map(|yaml| objects(&yaml))
+}
+
+#[rstest]
+#[ignore = "needs helm and kubectl"]
+fn the_manuals_overlay_exempts_a_namespace_as_the_chart_does(
+    #[values("kube-system", "netplane")] namespace: &str,
+) {
+    let manual = read("docs/webhook.md");
+    let overlay = manual.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
+    let moved = if namespace == "kube-system" { String::new() } else { format!("namespace: {namespace}") };
+    let folder = normalized(build_overlay(&format!("{overlay}{moved}")).unwrap());
+    let chart = normalized(
+        template(&format!("-n {namespace} --set webhook.exemptNamespaces[0]=calico-system")).unwrap(),
+    );
+    for kind in ["Mutating", "Validating"] {
+        let name = format!("{kind}WebhookConfiguration/service-control-plane");
+        assert_eq!(chart[&name], folder[&name]);
+        assert_eq!(chart[&name]["webhooks"][2]["failurePolicy"], "Ignore");
+    }
+}
+
+#[rstest]
+#[ignore = "needs kubectl"]
+fn an_overlay_that_renames_the_webhook_fails_to_build(#[values("namePrefix", "nameSuffix")] field: &str) {
+    let error = build_overlay(&format!("{field}: prod\nresources: [manifests/webhook]")).unwrap_err();
+    assert!(error.contains("theWebhookCannotBeRenamed"), "{error}");
 }
 
 #[rstest]
@@ -394,13 +470,7 @@ fn a_kustomize_folder_can_be_installed_in_another_namespace(
     )]
     folder: &str,
 ) {
-    let overlay = tempfile::tempdir().unwrap();
-    let yaml = sh(&format!(
-        "cp -R manifests '{0}'; cd '{0}'
-        printf 'namespace: netplane\nresources: [manifests/{folder}]' >kustomization.yaml; kubectl kustomize",
-        overlay.path().display()
-    ));
-    let objects = objects(&yaml.unwrap());
+    let objects = build_overlay(&format!("namespace: netplane\nresources: [manifests/{folder}]")).unwrap();
     assert_eq!(mentioning_kube_system(&objects), [""; 0]);
     assert_exempt(&objects, "netplane");
 }
@@ -409,6 +479,7 @@ const CONTROLLERS: &str = "Deployment/service-controller-manager";
 const PROXY: &str = "DaemonSet/service-node-proxy";
 const PREFLIGHT_JOB: &str = "Job/service-node-proxy-check-image-and-flags";
 const WEBHOOK: &str = "Deployment/service-webhook";
+const WEBHOOK_JOB: &str = "Job/service-webhook-check-image-pull-and-scheduling";
 const LOAD_BALANCER: &str = "Deployment/service-load-balancer";
 const ANNOUNCER: &str = "DaemonSet/service-announcer";
 
@@ -499,6 +570,10 @@ fn a_value_sets_the_expected_field(
 #[case("proxy.apiServer.host=https://example.com:6443", "host")]
 #[case("controllers.enabled=null", "enabled")]
 #[case("webhook.enable=true", "enable")]
+#[case("webhook.exemptNamespaces={shop,Calico_System}", "exemptNamespaces/1")]
+#[case("webhook.exemptNamespaces={shop,}", "exemptNamespaces/1")]
+#[case("webhook.exemptNamespaces=shop", "exemptNamespaces")]
+#[case(&format!("webhook.exemptNamespaces[0]={}", "n".repeat(64)), "exemptNamespaces/0")]
 #[case("proxy.enabled=true,proxy.configMap=kube-proxy,proxy.probePort=10256", "proxy.probePort must be free")]
 #[case("proxy.clusterCIDRs[0]=10.244.0.0", "clusterCIDRs")]
 #[case("proxy.clusterCIDRs[0]=10.244.0.0/99", "clusterCIDRs")]

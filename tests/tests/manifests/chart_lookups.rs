@@ -10,13 +10,14 @@ use crate::{chart::CHART, files::sh};
 
 /// Shell functions that every script can call:
 ///
-/// - `upgrade NAMESPACE FLAG...` installs or upgrades the chart with the proxy enabled.
+/// - `upgrade NAMESPACE FLAG...` installs or upgrades the chart with the proxy enabled. The webhook fails open, because its hook would
+///   never complete on this server.
 /// - `pod NAMESPACE` prints the proxy's pod spec as JSON.
 /// - `kube_proxy MODE [CIDRS]` writes kube-proxy's ConfigMap with that proxy mode and those pod ranges.
 const HELPERS: &str = r#"
 upgrade() {
     helm upgrade --install test "$CHART" --skip-crds --create-namespace \
-        --set controllers.enabled=true,webhook.enabled=true,proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
+        --set controllers.enabled=true,webhook.enabled=true,webhook.strict=false,proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
 }
 pod() { kubectl get daemonset service-node-proxy -o jsonpath='{.spec.template.spec}' --namespace "$1"; }
 kube_proxy() {
@@ -152,6 +153,60 @@ async fn a_node_selector_that_would_stop_every_working_pod_is_rejected() {
     server.stop().await.unwrap();
 }
 
+/// No pod starts on this server, so the webhook's hook never completes, and the webhook is always down.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
+async fn the_webhook_fails_closed_only_after_its_check_and_outside_exempt_namespaces() {
+    const UPGRADE: &str = "helm upgrade --install test $CHART --skip-crds --namespace kube-system --timeout=2s \
+        --set controllers.enabled=false,ledger.enabled=false,webhook.enabled=true";
+    const CHECK: &str = "service-webhook-check-image-pull-and-scheduling";
+    let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
+    let shell = Shell::new(&server);
+    let until_created = async |namespace: &str, expected: bool| {
+        let create = format!("kubectl -n {namespace} create service clusterip web --tcp=80 --dry-run=server");
+        let is_expected = |result: Result<String, String>| match result {
+            Ok(_) => expected,
+            Err(error) => !expected && error.contains("failed calling webhook"),
+        };
+        eventually(&create, async || is_expected(shell.run(&create)).then_some(())).await;
+    };
+    for _ in 0..2 {
+        shell.assert_fails(UPGRADE, CHECK);
+        shell.assert_prints("kubectl get -A -o name mutatingwebhookconfigurations,validatingwebhookconfigurations,deployments", &[], &["service-"]);
+    }
+    shell.run(&format!("{UPGRADE},webhook.strict=false")).unwrap();
+    shell.assert_fails(UPGRADE, CHECK);
+    until_created("default", true).await;
+
+    shell.assert_prints(
+        &format!("{UPGRADE} --no-hooks"),
+        &["kubectl delete", "helm upgrade --install test"],
+        &[],
+    );
+    shell.run(&format!("{UPGRADE},webhook.exemptNamespaces[0]=kube-public")).unwrap();
+    until_created("default", false).await;
+    until_created("kube-public", true).await;
+
+    // A replica owns the CA bundle of each entry, which must not keep Helm from removing an entry.
+    for kind in ["mutating", "validating"] {
+        let patch = r#"[{"op": "add", "path": "/webhooks/2/clientConfig/caBundle", "value": "YQ=="}]"#;
+        shell
+            .run(&format!(
+                "kubectl patch {kind}webhookconfiguration service-control-plane --type=json -p '{patch}'"
+            ))
+            .unwrap();
+    }
+    shell.assert_prints(
+        &format!(
+            "{UPGRADE}; kubectl get mutatingwebhookconfigurations,validatingwebhookconfigurations -o yaml"
+        ),
+        &["mutate."],
+        &["exempt."],
+    );
+    until_created("kube-public", false).await;
+    server.stop().await.unwrap();
+}
+
 /// The preflight hook is a Job that checks whether the new proxy can run. Argo CD applies the output of `helm template`, with the hook's
 /// objects first. The chart's other RBAC objects may not exist at that point, so the hook must include its own.
 #[tokio::test]
@@ -269,7 +324,7 @@ fn copies_the_config_map_to_another_namespace(shell: &Shell) {
         "rejects service-announcer",
     );
     let values = "--set loadBalancer.enabled=true,endpointHealth.enabled=true \
-        --set webhook.strict=true,shadow.enabled=true,controllers.resources.requests.memory=512Mi \
+        --set shadow.enabled=true,controllers.resources.requests.memory=512Mi \
         --set ledger.hostNetwork=true,ledger.securePort=10300,ledger.resources.limits.cpu=10m,proxy.apiServer.host=api";
     let copy = "kubectl -n netplane get configmap service-node-proxy -o yaml";
     shell.assert_prints(

@@ -74,14 +74,33 @@ fn the_configurations_point_to_the_webhook() {
 }
 
 #[test]
+fn both_stages_and_the_system_services_have_the_same_conditions() {
+    let [mutating, validating] = &crate::files::objects(CONFIGURATION)[..] else { panic!() };
+    for webhook in [&mutating["webhooks"][1], &validating["webhooks"][0]] {
+        assert_eq!(webhook["matchConditions"], mutating["webhooks"][0]["matchConditions"]);
+    }
+}
+
+#[test]
+fn the_manual_and_the_charts_notes_end_an_outage_with_the_same_command() {
+    let manual = crate::files::read("docs/webhook.md");
+    let command = manual.lines().find(|line| line.starts_with("kubectl delete")).unwrap();
+    assert!(command.ends_with(&args().webhook_configuration) && manual.contains(&format!("`{command}` |")));
+    for file in ["docs/troubleshooting.md", "charts/service-controller-manager/templates/NOTES.txt"] {
+        assert!(crate::files::read(file).contains(command), "{file}");
+    }
+}
+
+#[test]
 fn the_shutdown_delay_covers_a_slow_proxy_and_fits_in_the_grace_period() {
     let grace = deployment().spec.template.spec.unwrap().termination_grace_period_seconds.unwrap_or(30);
     let mutating: MutatingWebhookConfiguration = object(CONFIGURATION, "MutatingWebhookConfiguration");
     let request_timeout = i64::from(mutating.webhooks.unwrap()[0].timeout_seconds.unwrap());
     let delay = i64::try_from(service_allocation::webhook::server::SHUTDOWN_DELAY.as_secs()).unwrap();
-    // The webhook keeps serving for `delay` seconds after SIGTERM. The delay must be at least 15 s, so that a slow Service proxy has time
-    // to stop sending requests to the pod. It must also be short enough for the last request to finish within the grace period.
-    assert!((15..=grace - request_timeout).contains(&delay));
+    let finish = i64::try_from(service_tls::server::Options::default().grace.as_secs()).unwrap();
+    // The webhook accepts requests for `delay` seconds after SIGTERM, so that a slow Service proxy has time to stop sending them. It then
+    // has `finish` seconds for those in flight. Together they must outlast a request that arrived before the signal.
+    assert!(delay >= 15 && (request_timeout..=grace).contains(&(delay + finish)));
 }
 
 #[test]

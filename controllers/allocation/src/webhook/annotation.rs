@@ -9,15 +9,18 @@ use foldhash::HashMap;
 use service_allocators::ServiceKey;
 
 use super::claim::{Claim, Millis};
+use crate::ledger::LedgerCache;
 
 /// Once the annotation reaches this size, further claims are omitted. All annotations of an object together are limited to 256 KiB.
 const MAX_BYTES: usize = 16 * 1024;
+/// The first line of an annotation that omits the claim of a request in flight.
+pub(super) const INCOMPLETE: &str = "incomplete\n";
 
 /// Lists claims, one on each line.
 ///
 /// If an update of a Service claims an address, that claim is exempt from the size limit. If it were omitted, two Services could be
 /// stored with the same address. Omitting any other claim can at worst make a request fail.
-pub(super) fn text<'a>(claims: impl Iterator<Item = &'a Claim>, now: Millis) -> String {
+pub(super) fn text<'a>(claims: impl Iterator<Item = &'a Claim>, cache: &LedgerCache, now: Millis) -> String {
     let mut claims: Vec<&Claim> = claims.collect();
     claims.sort_by_key(|claim| (Reverse(claim.at), &claim.values));
     let (essential, others): (Vec<_>, Vec<_>) =
@@ -26,10 +29,12 @@ pub(super) fn text<'a>(claims: impl Iterator<Item = &'a Claim>, now: Millis) -> 
 
     let mut text = String::new();
     for claim in current.into_iter().chain(round_robin_by_service(expired)) {
-        if text.len() >= MAX_BYTES {
+        if text.len() < MAX_BYTES {
+            text.push_str(&line(claim));
+        } else if claim.is_in_flight(cache, now) {
+            text.insert_str(0, INCOMPLETE);
             break;
         }
-        text.push_str(&line(claim));
     }
     text.extend(essential.into_iter().map(line));
     text

@@ -25,6 +25,8 @@ use crate::ledger::{LONGEST_REQUEST, LedgerCache, SLOW_RELEASE};
 
 /// A request waits at most this long for the watches to deliver a change that has already happened.
 const WATCH_LAG: Duration = Duration::from_millis(250);
+/// A request for the last values of a pool waits this long, so that the claim of a failed request can expire.
+const CLAIM_WAIT: Duration = Duration::from_millis(5600);
 /// How long a request waits for the API server to respond, or for a leftover IPAddress to be deleted.
 pub(super) const API_WAIT: Duration = Duration::from_secs(3);
 /// The shortest timeout of a call to the API server. It applies even if the admission request has reached its deadline.
@@ -88,7 +90,7 @@ impl Job {
         let until = match wait_reason {
             WaitReason::CacheMayLag => self.arrived + WATCH_LAG,
             WaitReason::LeftoverIpAddress => self.arrived + API_WAIT,
-            WaitReason::PendingClaims => self.deadline,
+            WaitReason::PendingClaims => self.arrived + CLAIM_WAIT,
         };
         Instant::now() < until.min(self.deadline)
     }

@@ -42,6 +42,7 @@ const MANAGER: &str = "service-webhook";
 /// The start of the warning that a client gets if its values could not be claimed in the Lease. The `verify` command fails when it sees
 /// this text, even from a webhook of another release, so the text must not change.
 pub const CLAIM_NOT_WRITTEN: &str = "the webhook could not write its claim";
+const CLAIMS_OMITTED: &str = "the claims of all requests in flight do not fit the webhook's Lease, so two replicas may choose the same value";
 
 /// A job, and the channel for its decision. The channel gets `None` if another write to the Service may have made the request obsolete.
 pub(super) type Queued = (Job, oneshot::Sender<Option<Decision>>);
@@ -99,8 +100,8 @@ impl Batcher {
     /// Decides one batch. Returns the jobs that have to be decided again, and how soon the next batch is due.
     async fn decide_batch(&mut self, queued: Vec<Queued>) -> (Vec<Queued>, Option<Duration>) {
         let jobs: Vec<&Job> = queued.iter().map(|(job, _)| job).collect();
-        let earliest = jobs.iter().map(|job| job.deadline).min();
-        let deadline = call_deadline(earliest.unwrap_or_else(|| Instant::now() + API_WAIT));
+        let earliest = jobs.iter().map(|job| job.deadline).min().unwrap_or_else(|| Instant::now() + API_WAIT);
+        let deadline = call_deadline(earliest);
         let share = if self.is_isolated { self.share } else { Share::WHOLE };
         let (attempts, needs_namespace_labels) = self.ledger.with(|cache| {
             let attempts = attempt(cache, &mut self.claims.lock(), share, jobs.iter().copied());
@@ -117,7 +118,8 @@ impl Batcher {
         let (namespaces, was_isolated) = (self.namespaces.clone(), self.is_isolated);
         let (read, ()) = tokio::join!(read_namespaces(&namespaces, unread, deadline), async {
             if must_exchange {
-                self.exchange(deadline).await;
+                // Without the Lease, replicas choose the same values. So a write that may just be slow gets all the time that is left.
+                self.exchange(if was_isolated { deadline } else { deadline.max(earliest) }).await;
             }
         });
 
@@ -171,6 +173,10 @@ impl Batcher {
                 claims.release(key, |value| withdrawn.values.contains(value) && !kept.contains(value));
                 if let Some(claim) = attempt.claim {
                     claims.add(claim);
+                    attempt
+                        .decision
+                        .warnings
+                        .extend(claims.are_incomplete.then(|| CLAIMS_OMITTED.to_owned()));
                 }
                 let _ = reply.send(Some(attempt.decision));
             }
@@ -230,7 +236,8 @@ impl Batcher {
     }
 
     async fn patch(&self) -> kube::Result<Stored<Lease>> {
-        let annotations = self.claims.lock().encode(Timestamp::now().as_millisecond());
+        let now = Timestamp::now().as_millisecond();
+        let annotations = self.ledger.with(|cache| self.claims.lock().encode(cache, now));
         let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
         let params = PatchParams::apply(MANAGER);
         match self.leases.patch(&self.lease, &params, &patch).await {

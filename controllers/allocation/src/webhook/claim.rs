@@ -15,7 +15,8 @@
 //!   second, during which the next request waits. A Service with two claims reuses the newer claim's values. If admission takes longer
 //!   than a turn, concurrent requests can therefore leak a value or fail.
 //! * Each replica publishes its claims in one annotation of a shared Lease, limited to 16 KiB. An update's claim of an address is exempt
-//!   from that limit, because nothing else protects the address. All annotations together are limited to 256 KiB.
+//!   from that limit, because nothing else protects the address. Clients get a warning while the claim of another request in flight
+//!   is omitted. All annotations together are limited to 256 KiB.
 //! * A released node port is not used for one second, and other ports are preferred for ten minutes, because no API shows when
 //!   kube-apiserver frees it.
 
@@ -181,6 +182,14 @@ impl Claim {
         self.outcome != Outcome::Rejected
             && self.time_since_end(cache).is_none()
             && !self.is_superseded(cache)
+    }
+
+    /// Whether the request may yet be stored, and only this claim shows its values to other replicas.
+    pub(super) fn is_in_flight(&self, cache: &LedgerCache, now: Millis) -> bool {
+        self.outcome == Outcome::Unknown
+            && self.age(now) < LONGEST_WRITE
+            && self.may_still_be_stored(cache)
+            && self.never_stored(cache).next().is_some()
     }
 
     /// The values that the claim holds, so that no other request gets them.

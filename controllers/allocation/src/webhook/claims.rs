@@ -71,7 +71,7 @@ impl ByService {
 }
 
 /// The claims of all replicas, as one replica knows them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Claims {
     replica: String,
     /// The claims that this replica publishes. Its annotation may omit some of them.
@@ -82,12 +82,13 @@ pub(super) struct Claims {
     /// Whether this replica has added or dropped a conflict since it last wrote the Lease. A replica that starts later can learn of a
     /// conflict only from the Lease.
     pub(super) must_publish: bool,
+    /// Whether the Lease lacks the claim of a request in flight, because it did not fit.
+    pub(super) are_incomplete: bool,
 }
 
 impl Claims {
     pub(super) fn new(replica: u64) -> Self {
-        let (own, others) = (ByService::default(), ByService::default());
-        Self { replica: format!("{replica:016x}"), own, others, obsolete: Vec::new(), must_publish: false }
+        Self { replica: format!("{replica:016x}"), ..Self::default() }
     }
 
     pub(super) fn add(&mut self, claim: Claim) {
@@ -257,8 +258,8 @@ impl Claims {
     }
 
     /// The annotations to merge into the Lease; `None` removes an annotation.
-    pub(super) fn encode(&self, now: Millis) -> BTreeMap<String, Option<String>> {
-        let text = annotation::text(self.own.iter(), now);
+    pub(super) fn encode(&self, cache: &LedgerCache, now: Millis) -> BTreeMap<String, Option<String>> {
+        let text = annotation::text(self.own.iter(), cache, now);
         let own = (format!("{PREFIX}{}-{}", self.replica, now / EPOCH), Some(text));
         self.obsolete.iter().map(|key| (key.clone(), None)).chain([own]).collect()
     }
@@ -268,6 +269,7 @@ impl Claims {
     pub(super) fn decode(&mut self, annotations: &BTreeMap<String, String>, now: Millis) {
         self.others = ByService::default();
         self.obsolete.clear();
+        self.are_incomplete = annotations.values().any(|text| text.starts_with(annotation::INCOMPLETE));
         for (key, text) in annotations {
             let Some((replica, epoch)) = key.strip_prefix(PREFIX).and_then(|name| name.split_once('-'))
             else {
@@ -332,7 +334,8 @@ mod tests {
     }
 
     fn lease(claims: &Claims, now: Millis) -> BTreeMap<String, String> {
-        claims.encode(now).into_iter().filter_map(|(key, text)| Some((key, text?))).collect()
+        let annotations = ledger().with(|cache| claims.encode(cache, now));
+        annotations.into_iter().filter_map(|(key, text)| Some((key, text?))).collect()
     }
 
     /// A second replica that reads the first replica's claim from the Lease at `now`.
@@ -507,7 +510,7 @@ mod tests {
         ledger().with(|cache| {
             store_service(cache, 8, 30000);
             second.expire(cache, now);
-            assert_eq!(second.encode(now)[&format!("{PREFIX}{:016x}-{}", 1, NOW / EPOCH)], None);
+            assert_eq!(second.encode(cache, now)[&format!("{PREFIX}{:016x}-{}", 1, NOW / EPOCH)], None);
             third.decode(&lease(&second, now), now);
             assert_eq!((third.pending(cache, now), third.leaked(cache, now)), (vec![], vec![PORT]));
             second.expire(cache, NOW + 600_000);
@@ -625,6 +628,34 @@ mod tests {
         }
         let reader = read_by_another_replica(&claims, now);
         assert_eq!(reader.all().filter(|claim| claim.is_current(now)).count(), 100);
+    }
+
+    #[rstest]
+    #[case::current(NOW, Outcome::Unknown, false, true)]
+    #[case::overdue(EXPIRED, Outcome::Unknown, false, true)]
+    #[case::abandoned_by_the_server(NOW + 35_000, Outcome::Unknown, false, false)]
+    #[case::invalid(NOW, Outcome::ExpectedToFail, false, false)]
+    #[case::stored_under_a_generated_name(NOW, Outcome::Unknown, true, false)]
+    fn a_full_annotation_says_whether_it_omits_a_request_in_flight(
+        #[case] now: Millis,
+        #[case] outcome: Outcome,
+        #[case] is_stored: bool,
+        #[case] expected: bool,
+    ) {
+        let (mut claims, mut reader) = (Claims::new(1), Claims::new(2));
+        claims.add(Claim { service: ServiceKey::new("shop", ""), outcome, ..create_claim(&[PORT]) });
+        overfill_annotation(&mut claims, |number| Claim {
+            at: NOW + 1,
+            service: ServiceKey::new("shop", format!("api-{number}")),
+            outcome: if now == NOW { Outcome::ExpectedToFail } else { Outcome::Conflicted },
+            ..create_claim(&[])
+        });
+        let annotations = ledger().with(|cache| {
+            store_service(cache, 8, if is_stored { 30001 } else { 30000 });
+            claims.encode(cache, now + 2)
+        });
+        reader.decode(&annotations.into_iter().map(|(key, text)| (key, text.unwrap())).collect(), now);
+        assert_eq!(reader.are_incomplete, expected);
     }
 
     #[test]

@@ -24,6 +24,7 @@ mod holders;
 mod log;
 mod metrics;
 mod patch;
+pub mod readiness;
 mod replica;
 mod responses;
 mod review;

@@ -162,7 +162,7 @@ impl CertificateRotator {
                     if !std::mem::replace(&mut has_warned, true) {
                         tracing::warn!(
                             name = configuration,
-                            "webhook configuration not found; pools are not enforced until it is created"
+                            "webhook configuration not found; the API server does not call the webhook until it is created"
                         );
                     }
                     RETRY_INTERVAL

@@ -15,7 +15,7 @@ use rustls::AlertDescription;
 use service_tls::server::{self, Options};
 use tokio::{
     net::TcpListener,
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
@@ -46,7 +46,7 @@ impl CertificateRejectionLog {
             tracing::warn!(
                 %client,
                 alert = ?alert,
-                "a client does not trust the webhook's certificate; if it is an API server, pools are not enforced: see \
+                "a client does not trust the webhook's certificate; if it is an API server, the webhook is down for it: see \
                  caBundle in the webhook configurations, and --tls-cert-file"
             );
         }
@@ -75,6 +75,7 @@ pub async fn serve(
     replica: Replica,
     certificate: watch::Receiver<Arc<Certificate>>,
     draining: CancellationToken,
+    disconnect: Arc<Notify>,
     shutdown: CancellationToken,
 ) {
     let router = Router::new()
@@ -84,7 +85,8 @@ pub async fn serve(
         .with_state(replica);
     let rejection_log = CertificateRejectionLog::default();
     let on_error = Arc::new(move |error: &io::Error, client| rejection_log.note(error, client));
-    let options = Options { max_connections: MAX_CONNECTIONS, draining, on_error, ..Options::default() };
+    let options =
+        Options { max_connections: MAX_CONNECTIONS, draining, disconnect, on_error, ..Options::default() };
     server::serve(listener, move || Arc::clone(&certificate.borrow().config), router, options, shutdown)
         .await;
 }

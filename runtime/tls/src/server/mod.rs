@@ -16,6 +16,7 @@ use rustls::ServerConfig;
 use tokio::{
     io::AsyncWriteExt as _,
     net::{TcpListener, TcpStream},
+    sync::Notify,
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
@@ -49,6 +50,8 @@ pub struct Options {
     pub grace: Duration,
     /// Once this token is cancelled, HTTP/1 responses carry `Connection: close`, which moves clients to other replicas before shutdown.
     pub draining: CancellationToken,
+    /// Each `notify_waiters` closes the open connections, after their requests in flight.
+    pub disconnect: Arc<Notify>,
     /// Called for each failed connection.
     pub on_error: ErrorHook,
 }
@@ -60,6 +63,7 @@ impl Default for Options {
             idle_timeout: Duration::from_mins(2),
             grace: Duration::from_secs(5),
             draining: CancellationToken::new(),
+            disconnect: Arc::default(),
             on_error: Arc::new(|_, _| {}),
         }
     }
@@ -145,6 +149,7 @@ impl Connection {
         tokio::select! {
             served = serving.as_mut() => return served.map_err(io::Error::other),
             () = self.shutdown.cancelled() => serving.as_mut().graceful_shutdown(),
+            () = self.options.disconnect.notified() => serving.as_mut().graceful_shutdown(),
         }
         serving.await.map_err(io::Error::other)
     }

@@ -85,14 +85,8 @@ async fn pool_rules_apply_and_ports_are_recorded(cluster: &Cluster) {
 }
 
 async fn load_balancer_addresses_keep_one_owner(cluster: &Cluster) {
-    let server = &cluster.server;
-    server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
-    let pools = format!("{OWN}/loadbalancerpools");
-    server.until("the CRD", &pools, |list| list["items"].is_array()).await.unwrap();
-    create_object(&server.client, "LoadBalancerPool", "lan", json!({"addresses": ["192.0.2.1-192.0.2.4"]}))
-        .await;
     let flags = ["run", "--controllers=load-balancer-controller", "--leader-elect=false"];
-    let controller = cluster.spawn(Account::LoadBalancer, &flags).await;
+    let controller = cluster.start_load_balancer(&["192.0.2.1-192.0.2.4"]).await;
     let mut addresses = Vec::new();
     for (name, ..) in unusual_services() {
         let (code, text) = patch(cluster, name, "", &json!({"spec": {"type": "LoadBalancer"}})).await;

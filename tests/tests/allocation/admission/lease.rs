@@ -3,9 +3,11 @@
 //!
 //! The tests write the claims themselves instead of running a second replica, so that the order of events is deterministic.
 
+use futures::future::join_all;
 use jiff::Timestamp;
 use rstest::rstest;
 use service_allocation::webhook::CLAIM_NOT_WRITTEN;
+use service_tests::servers::http::Target;
 
 use super::*;
 
@@ -151,4 +153,32 @@ async fn a_create_warns_and_an_update_gets_no_address_while_the_lease_cannot_be_
     call_ok(client, "POST", BINDINGS, &binding).await;
     eventually("the end of the warning", async || (!create_warns().await).then_some(())).await;
     call_ok(client, "PATCH", WEB, &update).await;
+}
+
+/// No request is stored, because the test sends the reviews itself.
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn a_client_is_warned_while_claims_of_unstored_requests_do_not_fit_the_lease() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
+    cluster.create_team_pool("gold", json!({"addresses": ["10.96.16.0/22"]})).await;
+    cluster.wait_until_synced().await;
+    let targets: Vec<_> = cluster.endpoints.lock().iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let defaulted = json!({"type": "ClusterIP", "sessionAffinity": "None", "internalTrafficPolicy": "Cluster",
+        "ports": [{"port": 80, "protocol": "TCP", "targetPort": 80}]});
+    let has_warning = async |replica: usize, number: usize| {
+        let target = Target { authority: targets[replica].clone(), ..cluster.server.target.clone() };
+        let name = format!("a-service-with-a-long-name-{number}");
+        let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": {
+            "uid": name, "resource": {"group": "", "resource": "services"}, "namespace": "gold", "operation": "CREATE",
+            "object": service(&name, &defaulted),
+        }});
+        let response = call_ok(&Client::new(target), "POST", "/mutate", &review).await["response"].take();
+        assert!(response["patch"].is_string(), "{response}");
+        response["warnings"].to_string().contains("do not fit")
+    };
+
+    assert!(!join_all((0..100).map(|number| has_warning(0, number))).await.contains(&true));
+    assert!(!has_warning(1, 100).await);
+    join_all((101..400).map(|number| has_warning(0, number))).await;
+    assert!(has_warning(1, 400).await && has_warning(0, 401).await);
 }

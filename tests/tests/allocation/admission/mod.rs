@@ -1,19 +1,25 @@
 //! Tests our admission webhook on kube-apiserver, with the shipped webhook configurations and roles, and with the webhook's replicas behind
 //! a load balancer.
 
+mod conditions;
 mod control;
 mod cost;
 mod decoding;
 mod differential;
+mod export;
 mod holders;
 mod interop;
 mod lease;
 mod load;
+mod moves;
 mod other_webhooks;
+mod readiness;
 mod required_pool;
 mod reserved_ports;
 mod restore;
 mod rules;
+mod shell;
+mod slow_server;
 mod stale;
 mod test_webhook;
 mod updates;
@@ -42,7 +48,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const CONFIGURATION: &str = include_str!("../../../../manifests/webhook/configuration.yaml");
+const CONFIGURATION: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../manifests/webhook/configuration.yaml");
 const CIDRS: [&str; 2] = ["10.96.0.0/16", "fd00:96::/112"];
 const PORTS: &str = "30000-32767";
 /// The arguments of a webhook replica. The test's load balancer drops a replica immediately, so a short shutdown delay is enough.
@@ -55,6 +61,12 @@ fn size_from_env(variable: &str, default: usize) -> usize {
 
 fn binary() -> String {
     std::env::var("SCM_BINARY").unwrap_or_else(|_| BINARY.into())
+}
+
+/// The shipped webhook configurations. `SCM_TEST_CONFIGURATION` names the file of another release, to go with its `SCM_BINARY`.
+fn configurations() -> Vec<Value> {
+    let file = std::env::var("SCM_TEST_CONFIGURATION").unwrap_or_else(|_| CONFIGURATION.into());
+    account::documents(&std::fs::read_to_string(file).unwrap()).unwrap()
 }
 
 fn server_options(cidrs: [&str; 2]) -> ServerOptions {
@@ -105,7 +117,7 @@ impl Cluster {
     /// Applies the shipped configurations, with `fields` set in the first webhook of each. Returns their paths.
     async fn configure(&self, fields: &Value) -> Vec<String> {
         let mut paths = Vec::new();
-        for mut object in account::documents(CONFIGURATION).unwrap() {
+        for mut object in configurations() {
             for webhook in object["webhooks"].as_array_mut().unwrap() {
                 webhook["clientConfig"]["service"]["port"] = json!(self.port);
             }
@@ -117,7 +129,12 @@ impl Cluster {
 
     /// Makes the webhook fail open, as the chart's `webhook.strict=false` does.
     async fn fail_open(&self) {
-        self.configure(&json!({"failurePolicy": "Ignore"})).await;
+        for (path, seconds) in self.configure(&json!({"failurePolicy": "Ignore"})).await.iter().zip([8, 2]) {
+            let mut configuration = call_ok(&self.server.client, "GET", path, &Value::Null).await;
+            configuration["webhooks"][0]["timeoutSeconds"] = json!(seconds);
+            call_ok(&self.server.client, "PATCH", path, &json!({"webhooks": configuration["webhooks"]}))
+                .await;
+        }
         let (path, probe) =
             (format!("{}?dryRun=All", services_path("default")), service("probe", &node_port(0)));
         eventually("the failure policy", async || {
@@ -157,9 +174,7 @@ impl Cluster {
 
     /// Adds a running replica to the load balancer.
     fn add_to_load_balancer(&self, process: Process) {
-        let output = process.output();
-        let (_, rest) = output.split_once("the webhook is listening address=127.0.0.1:").unwrap();
-        self.endpoints.lock().push_back(rest.split_whitespace().next().unwrap().parse().unwrap());
+        self.endpoints.lock().push_back(webhook_port(&process));
         self.replicas.lock().push_back(process);
     }
 
@@ -236,6 +251,12 @@ impl Cluster {
         };
         self.server.until(reason, &format!("{OWN}/{object}"), has_reason).await.unwrap();
     }
+}
+
+fn webhook_port(replica: &Process) -> u16 {
+    let output = replica.output();
+    let (_, rest) = output.split_once("the webhook is listening address=127.0.0.1:").unwrap();
+    rest.split_whitespace().next().unwrap().parse().unwrap()
 }
 
 /// Spreads connections over the ready replicas. Like a cluster IP, it balances whole connections and not single requests.

@@ -503,8 +503,17 @@ async fn an_outage_rejects_only_requests_that_allocate(cluster: &Cluster) {
     let selector_change =
         json!({"metadata": {"labels": {"a": "b"}}, "spec": {"selector": {"colour": "green"}}});
     call_ok(client, "PATCH", &path, &selector_change).await;
+    call_ok(client, "PUT", &path, &service("blue-green", &node_port(0))).await;
+    for spec in [
+        json!({"ports": [{"port": 80, "appProtocol": "http"}]}),
+        json!({"externalTrafficPolicy": "Local"}),
+        json!({"type": "ClusterIP"}),
+        json!({"ports": [{"port": 80, "targetPort": 8080}]}),
+    ] {
+        call_ok(client, "PATCH", &path, &json!({"spec": spec})).await;
+    }
     for (name, spec) in [
-        ("blue-green", json!({"ports": [{"port": 80, "nodePort": 32700}]})),
+        ("blue-green", node_port(32700)),
         ("blue-green", json!({"ipFamilyPolicy": "RequireDualStack"})),
         ("alias", json!({"type": "ClusterIP"})),
     ] {

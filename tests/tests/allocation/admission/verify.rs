@@ -317,7 +317,11 @@ async fn verify_passes_with_a_cluster_wide_pool_and_fails_with_a_wrong_flag_or_a
 
     cluster.remove_replica().kill().await.unwrap();
     let stopped = "verify --steps=webhook,release --timeout=1s";
-    cluster.assert_command(None, stopped, 1, &["failed calling webhook", "0 passed, 2 failed"]).await;
+    let remedy =
+        include_str!("../../../../docs/webhook.md").lines().find(|line| line.starts_with("kubectl delete"));
+    cluster
+        .assert_command(None, stopped, 1, &["failed calling webhook", remedy.unwrap(), "0 passed, 2 failed"])
+        .await;
 }
 
 #[tokio::test]

@@ -168,6 +168,15 @@ async fn cleanup_is_retried_after_an_api_server_outage() {
     assert!(HAS_FAILED.load(Ordering::Relaxed));
 }
 
+/// The README reads the log of this Service, in which a second deletion would look like a repeated line.
+#[tokio::test]
+async fn the_service_with_a_health_check_port_is_created_once() {
+    let run = Lab::with(&[]).await.verify("--steps=health-check-port", NO_FAULT).await;
+    run.assert(0, &["1 passed"]);
+    let writes = run.writes().filter(|write| write.request["metadata"]["name"] == "health-check-port");
+    assert_eq!(writes.filter(|write| write.is("POST", "services") && !write.is("POST", "dryRun")).count(), 1);
+}
+
 #[tokio::test]
 async fn no_load_balancer_is_created_if_admission_removes_its_class() {
     let lab = Lab::with(&[]).await;

@@ -22,6 +22,8 @@ use crate::verify::{installed, workload};
 /// the API server reuses its open connections.
 pub(super) const WEBHOOK_CALLS: usize = 8;
 const MARKED_PORT: u16 = 999;
+const END_OUTAGE: &str = "; to admit Services without regard to pools until you restore the webhook as docs/webhook.md describes, run: \
+    kubectl delete --ignore-not-found mutatingwebhookconfiguration,validatingwebhookconfiguration service-control-plane";
 
 pub(super) async fn workloads(run: &Context<'_>) -> Outcome {
     if run.installed.workloads.is_empty() && run.installed.static_pods.is_empty() {
@@ -95,6 +97,9 @@ fn ensure_marked_port_removed(operation: &str, response: Response) -> Outcome<()
     let is_port_removed = match response {
         // A headless Service that still has the node port is invalid.
         Err(rejection) if rejection.code == 422 => false,
+        Err(rejection) if rejection.message.contains("calling webhook \"mutate.service-control-plane.io") => {
+            return Err(Stop::fail("a response from the webhook", format!("{rejection}{END_OUTAGE}")));
+        }
         response => !values(&response?).contains(&Value::Port(MARKED_PORT)),
     };
     ensure(
