@@ -10,14 +10,11 @@ use service_allocators::load_balancer::{
     ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, announced_addresses, condition, is_served,
     recorded_pools, virtual_addresses,
 };
-use service_api::service::spec_of;
+use service_api::{keys, service::spec_of};
 use service_client::watch::cache::ObjectName;
 
 use crate::plan::candidates::{CachedNode, EndpointState, ServiceInputs};
 use crate::plan::model::NodeId;
-
-const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// The settings that select the objects that an announcer serves.
 #[derive(Debug)]
@@ -117,7 +114,8 @@ impl Scope {
         CachedNode {
             id: NodeId::of(&node.metadata.name.unwrap_or_default()),
             addresses: interface_addresses(status.addresses.as_deref().unwrap_or_default()),
-            is_excluded: is_unavailable || (labels.contains_key(EXCLUDE_LABEL) && !self.ignore_exclude_label),
+            is_excluded: is_unavailable
+                || (labels.contains_key(keys::EXCLUDE_FROM_LOAD_BALANCERS) && !self.ignore_exclude_label),
             is_cordoned: node.spec.is_some_and(|spec| spec.unschedulable == Some(true)),
             is_ready: condition_is_true("Ready") != Some(false),
             labels,
@@ -140,7 +138,7 @@ const fn is_unicast(address: IpAddr) -> bool {
 
 /// Returns `None` for a slice that belongs to no Service or has no IP addresses.
 pub fn to_cached_slice(slice: EndpointSlice) -> Option<CachedSlice> {
-    let service = slice.metadata.labels?.remove(SERVICE_NAME_LABEL)?;
+    let service = slice.metadata.labels?.remove(keys::SERVICE_NAME)?;
     let is_ipv4 = match &*slice.address_type {
         "IPv4" => true,
         "IPv6" => false,

@@ -29,7 +29,7 @@ use crate::plan::rank::{Attachment, Health, Placement, Rank};
 const MAGIC: [u8; 4] = *b"SCA1";
 const WANTS_REPLY: u8 = 1;
 const HAS_YIELDED: u8 = 2;
-/// Every heartbeat has this flag. Release 0.10 ignores everything after the claims without it.
+/// Every heartbeat has this flag. Release 0.11 drops heartbeats without it.
 const RANKED: u8 = 4;
 /// These two flags appear both in the `flags` byte and in the `arrivals` byte of a heartbeat.
 const FORWARDS_IPV4: u8 = 32;
@@ -41,9 +41,7 @@ const HAS_FRESH_CACHE: u8 = 16;
 const RECEIVES_FRAMES: u8 = 1;
 const IS_NODE_READY: u8 = 2;
 const IS_SCHEDULABLE: u8 = 4;
-/// Releases before 0.7 never set this flag, so an upgrade alone moves no address.
 const LACKS_PORTS: u8 = 32;
-/// Releases before 0.10 never set this flag, so their nodes count as healthy.
 const CANNOT_SERVE_CLIENTS: u8 = 64;
 /// The longest lifetime of a heartbeat, in milliseconds. Valid timers never produce a longer lifetime.
 const MAX_LIFETIME: u32 = 60_000;
@@ -240,7 +238,7 @@ pub(super) fn decode(
     let flags = input.try_get_u8()?;
     let lifetime = input.try_get_u32()?;
     let generation = input.try_get_u32()?;
-    require(flags & RANKED != 0 && lifetime <= MAX_LIFETIME)?;
+    require(lifetime <= MAX_LIFETIME)?;
     let count = input.try_get_u16()?;
     let mut page = (count > 0).then(|| get_page(input, count)).transpose()?;
     let ipv6 = take::<16>(input)?.into();
@@ -280,8 +278,7 @@ fn get_page(input: &mut &[u8], count: u16) -> Result<ClaimPage, Malformed> {
 fn get_claim(input: &mut &[u8]) -> Result<(IpAddr, Claim), Malformed> {
     let address = get_address(input)?;
     let intent = match input.try_get_u8()? {
-        // Release 0.10 sends 1 while its rank is low.
-        0 | 1 => Intent::Keep,
+        0 => Intent::Keep,
         2 => Intent::Release,
         3 => return Ok((address, Claim::Conflict(Mac(take(input)?)))),
         _ => return Err(Malformed),

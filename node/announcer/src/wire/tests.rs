@@ -135,13 +135,13 @@ fn damage(mut bytes: Vec<u8>, edits: &[(Index, u8)], length: Option<Index>) -> V
 }
 
 #[test]
-fn the_heartbeat_encoding_is_compatible_with_release_0_10() {
-    let encoding = |flags: u8, intent: u8| {
+fn the_heartbeat_encoding_is_compatible_with_release_0_11() {
+    let encoding = |flags: u8| {
         let fields: &[&[u8]] = &[
             b"SCA1",
             &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 9],
             &[1, flags, 0, 0, 1, 44, 0, 0, 0, 2, 0, 1],
-            &[0, 0, 1, 4, 192, 0, 2, 100, intent, 0, 0, 0, 3],
+            &[0, 0, 1, 4, 192, 0, 2, 100, 0, 0, 0, 0, 3],
             &[2, 9, 1, 0, 0, 0, 6],
             &announcer(1).ipv6.octets(),
             &[1, 4, 192, 0, 2, 100, 0, 0, 0, 0, 0, 0, 0, 0, 1],
@@ -181,11 +181,10 @@ fn the_heartbeat_encoding_is_compatible_with_release_0_10() {
         }),
     };
     let (flags, ranked, ipv6) = (0b10_1101, 0b100, announcer(1).ipv6);
-    assert_eq!(heartbeat::encode(CLUSTER, &heartbeat, ipv6), encoding(flags, 0));
-    for intent in [0, 1] {
-        assert_eq!(heartbeat::decode(CLUSTER, &encoding(flags, intent)), Ok(Some((heartbeat.clone(), ipv6))));
+    assert_eq!(heartbeat::encode(CLUSTER, &heartbeat, ipv6), encoding(flags));
+    for flags in [flags, flags & !ranked] {
+        assert_eq!(heartbeat::decode(CLUSTER, &encoding(flags)), Ok(Some((heartbeat.clone(), ipv6))));
     }
-    assert_eq!(heartbeat::decode(CLUSTER, &encoding(flags & !ranked, 0)), Err(Malformed));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::lan::{
     V4, V6, build, count_packets, counted_packets, serve, socket, until_reached, until_reached_on_port,
 };
 use super::site::{SERVICES, Server, Site, until_metric};
-use crate::node::{BINARY, exchange, in_namespace, sh, until, until_logged};
+use crate::node::{exchange, in_namespace, sh, until, until_logged};
 
 const UNUSED_PORT: u16 = 99;
 
@@ -187,27 +187,6 @@ fn read_reply(mut stream: &TcpStream) -> Result<String, ErrorKind> {
     let mut name = [0; 2];
     stream.read_exact(&mut name).map_err(|error| error.kind())?;
     Ok(String::from_utf8_lossy(&name).into_owned())
-}
-
-/// `SCM_OLD_BINARY` names the binary of the release to upgrade from. By default, every node runs the current build.
-#[rstest]
-#[case::holder("n2")]
-#[case::previous_holder("n1")]
-#[case::other_node("n3")]
-#[tokio::test]
-#[ignore = "needs root and network tools"]
-async fn one_upgraded_node_of_a_pair_ends_a_loop(#[case] upgraded: &str) {
-    let mut site = start(false).await;
-    site.announcer_binary = std::env::var("SCM_OLD_BINARY").unwrap_or_else(|_| BINARY.to_owned());
-    site.start_announcers("").await;
-    move_to(&site, "n1", &[]).await;
-    move_to(&site, "n2", &["n1"]).await;
-    BINARY.clone_into(&mut site.announcer_binary);
-    site.replace_announcer(upgraded).await;
-    let partner = if upgraded == "n2" { "n1" } else { upgraded };
-    set_neighbour("n2", partner);
-    set_neighbour(partner, "n2");
-    assert_passed_on_at_most(4, send_fin, PORT).await;
 }
 
 /// The pod's node has no proxy, so it does not translate the pod's packets.
