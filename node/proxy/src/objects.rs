@@ -5,16 +5,13 @@
 
 use prost::Message;
 use serde::Deserialize;
+use service_api::keys::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION};
 use service_client::objects::{
     AffinityWire, ConditionWire, EndpointConditionsWire, HintsWire, MetaWire, PortWire, list, nullable,
 };
 
 service_client::watched_wire!(ServiceWire: Services, SliceWire: Slices, ServiceCidrWire: Cidrs);
 
-/// The condition that `load-balancer-controller` sets on a Service whose addresses it assigned.
-const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
-/// A condition that is set by the node that announces a Service's addresses. The node first checks that no other host has these addresses.
-const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
 /// A reason of [`ASSIGNED_CONDITION`]. The condition is true, but the Service's address belongs to a Node or lies in a ServiceCIDR.
 const EXCLUDED_REASON: &str = "AddressExcluded";
 
@@ -115,7 +112,7 @@ pub(crate) struct ServiceStatusWire {
 
 impl ServiceStatusWire {
     /// Whether the load balancer addresses certainly belong to this Service alone. Only then may the proxy reject their unused ports. If
-    /// another host had such an address, the rejections would cut the cluster off from that host.
+    /// another host had such an address, the rejections would cut the cluster off from that host. An announcer checks for such a host first.
     pub(crate) fn owns_addresses(&self) -> bool {
         let true_condition = |kind| {
             self.conditions.iter().find(|condition| condition.r#type == kind && condition.status == "True")

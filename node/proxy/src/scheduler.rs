@@ -13,8 +13,6 @@ use crate::{
     names::{self, Name},
 };
 
-/// The Service annotation that selects a [`Scheduler`].
-pub const SCHEDULER_ANNOTATION: &str = "service-control-plane.io/scheduler";
 /// The number of possible hash values for a client address. Like [`POINTS_PER_ENDPOINT`] and the seed, it must be the same
 /// in every release, or nodes would disagree during an upgrade.
 const HASH_VALUES: u32 = 1 << 20;
@@ -38,7 +36,7 @@ pub enum Scheduler {
 }
 
 impl Scheduler {
-    /// Reads a value of [`SCHEDULER_ANNOTATION`].
+    /// Reads a value of the annotation [`service_api::keys::SCHEDULER`].
     pub(crate) fn parse(text: &str) -> Option<Self> {
         [Self::Random, Self::RoundRobin, Self::SourceHash]
             .into_iter()

@@ -80,8 +80,7 @@ async fn a_takeover_in_mode_iptables_cuts_off_no_pod_or_host() {
     }
 }
 
-/// Mode `nftables` has a rule that drops traffic to unallocated cluster IPs. Release 0.5.0 wrote that rule in every mode, so the change of
-/// mode in this test also simulates an upgrade from 0.5.0.
+/// Mode `nftables` has a rule that drops traffic to unallocated cluster IPs.
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn mode_nftables_warns_of_an_overlap_and_the_other_modes_remove_its_rule() {

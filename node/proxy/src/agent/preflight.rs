@@ -190,15 +190,13 @@ pub(super) fn replacement<'a>(inputs: PlanInputs<'a>, settings: &'a Settings) ->
         drain: &settings.ipvs,
         iptables: settings.iptables,
         opens_health_ports: settings.joins_iptables(),
+        is_mode_unset: settings.is_mode_unset,
     })
 }
 
 /// Returns the addresses on which node ports stop working when this proxy takes over from kube-proxy.
 pub(super) async fn closed_addresses(inputs: PlanInputs<'_>, settings: &Settings) -> Option<String> {
-    if settings.proxy_name.is_some() {
-        return None;
-    }
-    migrate::closed_addresses(&settings.families, inputs, settings.sysctls.route_localnet).await
+    replacement(inputs, settings)?.closed_addresses().await
 }
 
 /// Whether two listen addresses conflict. An unspecified address stands for all addresses of both families.

@@ -1,11 +1,8 @@
 //! Checks the scheduler annotation of a Service, without I/O.
 
-use crate::{
-    config::Backend,
-    endpoint::ServiceKey,
-    scheduler::{SCHEDULER_ANNOTATION, Scheduler},
-    track::Cluster,
-};
+use service_api::keys::SCHEDULER;
+
+use crate::{config::Backend, endpoint::ServiceKey, scheduler::Scheduler, track::Cluster};
 
 /// How many characters of an invalid value are quoted in the warning.
 const MAX_QUOTED_CHARS: usize = 64;
@@ -14,7 +11,7 @@ const MAX_QUOTED_CHARS: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SchedulerProblem {
     #[error(
-        "invalid value {0:?} for the annotation {SCHEDULER_ANNOTATION}: expected random, round-robin or source-hash; using the default"
+        "invalid value {0:?} for the annotation {SCHEDULER}: expected random, round-robin or source-hash; using the default"
     )]
     Invalid(String),
     #[error(

@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use kube::Client;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
+use service_api::keys::{HEADLESS, PROXY_NAME, TRIGGER_TIME};
 use service_client::{
     api::{RequestError, WatchError},
     cause::Cause,
@@ -28,10 +29,8 @@ use tokio_util::sync::CancellationToken;
 use super::Settings;
 use crate::{
     objects::{ServiceCidrWire, ServiceWire, SliceWire},
-    track::{HEADLESS_LABEL, PROXY_NAME_LABEL, WatchEvent},
+    track::WatchEvent,
 };
-
-const TRIGGER_TIME_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// An input of the event loop.
 #[derive(Debug)]
@@ -83,7 +82,7 @@ const fn is_list_end<K>(event: &WatchEvent<K>) -> bool {
 /// Returns the time of the pod or Service change that triggered a slice's update, from the slice's annotation.
 pub(super) fn trigger_time(event: &WatchEvent<SliceWire>) -> Option<Timestamp> {
     let WatchEvent::Object(slice) = event else { return None };
-    slice.metadata.annotations.get(TRIGGER_TIME_ANNOTATION)?.parse().ok()
+    slice.metadata.annotations.get(TRIGGER_TIME)?.parse().ok()
 }
 
 /// Starts all watches. `failing` tracks the number of failing watches. Failures never reach the event loop, so the rules stay in place.
@@ -93,12 +92,12 @@ pub(super) fn watches(
     failing: Gauge,
 ) -> impl Stream<Item = Input> + use<> {
     let label_selector = match &settings.proxy_name {
-        Some(name) => format!("{PROXY_NAME_LABEL}={name}"),
-        None => format!("!{PROXY_NAME_LABEL}"),
+        Some(name) => format!("{PROXY_NAME}={name}"),
+        None => format!("!{PROXY_NAME}"),
     };
     let services = Selectors { labels: Some(label_selector), fields: None };
     let with_cluster_ip = Selectors { fields: Some("spec.clusterIP!=None".to_owned()), ..services.clone() };
-    let slices = Selectors { labels: Some(format!("!{HEADLESS_LABEL}")), fields: None };
+    let slices = Selectors { labels: Some(format!("!{HEADLESS}")), fields: None };
     let node = Selectors { labels: None, fields: Some(format!("metadata.name={}", settings.node_name)) };
     let (input_sender, mut input_receiver) = mpsc::unbounded_channel();
     let monitor = Arc::new(Monitor {

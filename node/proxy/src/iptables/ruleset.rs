@@ -13,12 +13,17 @@ pub(crate) fn parse(text: &str) -> Ruleset {
     for section in text.split("\nCOMMIT") {
         let Some(name) = section.lines().find_map(|line| line.strip_prefix('*')) else { continue };
         let chains = tables.entry(name.to_owned()).or_default();
+        let mut last_chain = "";
         for line in section.lines() {
             if let Some((chain, _)) = line.strip_prefix(':').and_then(|rest| rest.split_once(' ')) {
                 chains.entry(chain.to_owned()).or_default();
             } else if let Some(rest) = line.strip_prefix("-A ") {
                 let (chain, rule) = rest.split_once(' ').unwrap_or((rest, ""));
                 chains.entry(chain.to_owned()).or_default().push(rule.to_owned());
+                last_chain = chain;
+            } else if let Some(rule) = chains.get_mut(last_chain).and_then(|rules| rules.last_mut()) {
+                // The rule's comment has a line break.
+                rule.extend(["\n", line]);
             }
         }
     }

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use service_api::address::Family;
-use service_netlink::message::family_number;
+use service_netlink::{message::family_number, socket::SocketError};
 
 use super::{
     firewall::has_legacy_chain, has_legacy_nat, input_firewall, ipvs::has_ipvs_interface, netlink,
@@ -32,7 +32,7 @@ pub enum TakeoverCheck {
     IpvsFirewall,
     /// Only IPVS closes the node's own ports on an external address.
     IpvsLocalAddresses,
-    /// The node's rules are of mode `nftables`, and this proxy has no mode.
+    /// This proxy has no mode, and its default would open node ports that the node's rules keep closed.
     ProxyMode,
 }
 
@@ -82,15 +82,21 @@ impl fmt::Display for Finding {
 /// Whether kube-proxy or this proxy has written a proxy's table in mode `nftables`. Our other modes leave `nat-prerouting` empty.
 pub(crate) fn has_rules_of_mode_nftables(families: &[Family], proxy_name: Option<&str>) -> bool {
     let table = names::table(proxy_name);
-    families
-        .iter()
-        .any(|family| !netlink::read_chain(family_number(*family), &table, "nat-prerouting").is_empty())
+    families.iter().any(|family| {
+        match netlink::read_chain(family_number(*family), &table, "nat-prerouting") {
+            Ok(rules) => !rules.is_empty(),
+            // Any other error means that the kernel has no nftables.
+            Err(error) => matches!(error, SocketError::Disturbed),
+        }
+    })
 }
 
 /// Whether the rules remain for which a check can fail next to a kube-proxy in this mode. Legacy iptables counts if it cannot be read.
 pub(crate) async fn has_kube_proxy_rules(families: &[Family], mode: Mode) -> bool {
     for &family in families.iter().filter(|_| mode == Mode::Iptables) {
-        if has_legacy_chain(family, "nat", "KUBE-SERVICES").await.unwrap_or(true) {
+        if netlink::has_chain(family, "nat", "KUBE-SERVICES")
+            || has_legacy_chain(family, "nat", "KUBE-SERVICES").await.unwrap_or(true)
+        {
             return true;
         }
     }
@@ -109,6 +115,9 @@ impl Replacement<'_> {
                 }
                 TakeoverCheck::IpvsFirewall if uses_ipvs => self.input_firewall_warning().await,
                 TakeoverCheck::IpvsLocalAddresses if uses_ipvs => self.local_route_warning(),
+                TakeoverCheck::ProxyMode if previous != Mode::Nftables => {
+                    self.opened_addresses_warning().await
+                }
                 _ => None,
             };
             findings.extend(warning.map(|warning| Finding { check, warning }));

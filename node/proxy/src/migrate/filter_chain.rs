@@ -54,8 +54,7 @@ pub(crate) enum FilterChain {
 pub(crate) enum Placement {
     /// Above all rules, as kube-proxy does.
     Top,
-    /// Below the existing rules, unless they drop packets by default. The jump to `KUBE-FORWARD` then goes to the top. The jump to
-    /// `KUBE-NODEPORTS` goes only above the rules that drop the remaining packets, so the earlier rules still apply.
+    /// Below the existing rules, except those that drop the remaining packets.
     BelowBans,
 }
 
@@ -120,7 +119,7 @@ impl FilterChain {
         if let Some(predecessor) = filter.rules_of(built_in).find(|jump| jump.target == IPVS_NODE_PORTS) {
             return Some(Position::Before(predecessor));
         }
-        if placement == Placement::Top || (matches!(self, Self::Forward { .. }) && filter.drops(built_in)) {
+        if placement == Placement::Top {
             return Some(Position::First);
         }
         Some(filter.first_default_drop(built_in).map_or(Position::Last, Position::Before))

@@ -1,11 +1,16 @@
 //! Finds the rules of the input hook that can drop a Service's traffic. IPVS traffic passes that hook, and this proxy's does not.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+};
 
 use service_api::address::Family;
+use service_netlink::socket::SocketError;
 
 use super::{
     firewall::read_legacy,
+    has_nftables,
     ipvs::Interface,
     netlink::{self, VERDICT_MAP},
     plan::{HARMLESS_TARGETS, Jump, is_kubernetes_chain},
@@ -19,6 +24,8 @@ use crate::{
 
 /// The search ends once it has found this many rules.
 const MAX_RULES: usize = 5;
+/// The targets that drop packets, or leave the decision to something that is not read.
+const DROPPING_TARGETS: [&str; 4] = ["DROP", "REJECT", "NFQUEUE", VERDICT_MAP];
 
 /// An address and port of a Service.
 type Frontend<'a> = (&'a ServiceKey, Protocol, SocketAddr);
@@ -36,30 +43,15 @@ pub(super) async fn matching_rules(families: &[Family], inputs: PlanInputs<'_>) 
     for &family in families {
         let frontends: Vec<_> =
             frontends.iter().copied().filter(|(.., to)| Family::of(to.ip()) == family).collect();
-        for chain in netlink::input_chains(family).unwrap_or_default() {
-            let place =
-                |name: &str| format!("the chain {} {} {}", chain.family, chain.table, name.escape_debug());
-            let rule = |rule: &Jump<u64>| {
-                format!("rule {} of {} (handle {})", rule.number, place(&rule.chain), rule.id)
-            };
-            search.follow(
-                &chain.name,
-                &frontends,
-                &|name| netlink::read_chain(chain.number, &chain.table, name),
-                &rule,
-            );
-            search.report(chain.drops.then(|| format!("the policy of {}", place(&chain.name))), &frontends);
+        let nft = if has_nftables() { search.in_nftables(family, &frontends) } else { Ok(()) };
+        let mut results = vec![nft.map_err(io::Error::other)];
+        for table in ["filter", "mangle", "security"] {
+            results.push(search.in_legacy_table(family, table, &frontends).await);
         }
-        if let Ok(Some(filter)) = read_legacy(family, "filter").await {
-            let place =
-                |name: &str| format!("the chain {} of {}", name.escape_debug(), Tool::legacy(family).name());
-            let rule = |rule: &Jump<String>| {
-                format!("rule {} of {} ({:?})", rule.number, place(&rule.chain), rule.id)
-            };
-            search.follow("INPUT", &frontends, &|name| filter.rules_of(name).cloned().collect(), &rule);
-            let drops = filter.chains_with_drop_policy.iter().any(|chain| chain == "INPUT");
-            search.report(drops.then(|| format!("the policy of {}", place("INPUT"))), &frontends);
-        }
+        // Missing programs are the subject of the check `legacy-iptables`.
+        let error =
+            results.into_iter().filter_map(Result::err).find(|error| error.kind() != io::ErrorKind::NotFound);
+        search.report(error.map(|error| format!("rules that cannot be read ({error})")), &frontends);
     }
     search.found
 }
@@ -95,30 +87,62 @@ struct Search {
 }
 
 impl Search {
+    fn in_nftables(&mut self, family: Family, frontends: &[Frontend<'_>]) -> Result<(), SocketError> {
+        for chain in netlink::input_chains(family)? {
+            let place =
+                |name: &str| format!("the chain {} {} {}", chain.family, chain.table, name.escape_debug());
+            let describe = |rule: &Jump<u64>| format!("{} (handle {})", place(&rule.chain), rule.id);
+            self.follow(
+                &chain.name,
+                frontends,
+                &|name| netlink::read_chain(chain.number, &chain.table, name),
+                &describe,
+            )?;
+            self.report(chain.drops.then(|| format!("the policy of {}", place(&chain.name))), frontends);
+        }
+        Ok(())
+    }
+
+    async fn in_legacy_table(
+        &mut self,
+        family: Family,
+        table: &str,
+        frontends: &[Frontend<'_>],
+    ) -> io::Result<()> {
+        let (rules, tool) =
+            (read_legacy(family, table).await?.unwrap_or_default(), Tool::legacy(family).name());
+        let place = |name: &str| format!("the chain {} of {tool} -t {table}", name.escape_debug());
+        let describe = |rule: &Jump<String>| format!("{} ({:?})", place(&rule.chain), rule.id);
+        self.follow("INPUT", frontends, &|name| Ok(rules.rules_of(name).cloned().collect()), &describe)?;
+        let drops = rules.chains_with_drop_policy.iter().any(|chain| chain == "INPUT");
+        self.report(drops.then(|| format!("the policy of {}", place("INPUT"))), frontends);
+        Ok(())
+    }
+
     /// Follows the traffic to `frontends` through a chain. The kernel rejects loops of jumps, so the recursion ends.
     fn follow<Id>(
         &mut self,
         chain: &str,
         frontends: &[Frontend<'_>],
-        read: &impl Fn(&str) -> Vec<Jump<Id>>,
+        read: &impl Fn(&str) -> Result<Vec<Jump<Id>>, SocketError>,
         describe: &impl Fn(&Jump<Id>) -> String,
-    ) {
-        if frontends.is_empty() || is_kubernetes_chain(chain) || self.found.len() == MAX_RULES {
-            return;
+    ) -> Result<(), SocketError> {
+        if frontends.is_empty() || is_kubernetes_chain(chain) {
+            return Ok(());
         }
-        for rule in read(chain).iter().filter(|rule| !HARMLESS_TARGETS.contains(&rule.target.as_str())) {
-            let mut matching = frontends.to_vec();
-            matching.retain(|(_, protocol, to)| {
-                !rule.matches.iter().any(|test| test.excludes(*protocol, to.ip(), to.port(), &self.internal))
-            });
-            match rule.target.as_str() {
-                "DROP" | "REJECT" | VERDICT_MAP => self.report(Some(describe(rule)), &matching),
-                target => self.follow(target, &matching, read, describe),
-            }
+        for rule in read(chain)?.iter().filter(|rule| !HARMLESS_TARGETS.contains(&rule.target.as_str())) {
             if self.found.len() == MAX_RULES {
                 break;
             }
+            let mut matching = frontends.to_vec();
+            matching.retain(|(_, protocol, to)| rule.can_match(*protocol, *to, &self.internal));
+            if DROPPING_TARGETS.contains(&rule.target.as_str()) {
+                self.report(Some(format!("rule {} of {}", rule.number, describe(rule))), &matching);
+            } else {
+                self.follow(&rule.target, &matching, read, describe)?;
+            }
         }
+        Ok(())
     }
 
     fn report(&mut self, rule: Option<String>, frontends: &[Frontend<'_>]) {

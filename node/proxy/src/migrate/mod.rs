@@ -41,7 +41,7 @@ pub use ipvs::{DrainSettings, remove_ipvs};
 pub(crate) use loopback::ensure_loopback_guard;
 pub use loopback::keep_loopback_guard;
 pub(crate) use netlink::has_chain;
-pub(crate) use node_ports::{CLOSED_ADDRESSES, closed_addresses};
+pub(crate) use node_ports::CLOSED_ADDRESSES;
 use plan::{Inventory, KUBE_FORWARD, KUBE_NODEPORTS};
 pub(crate) use warnings::Replacement;
 

@@ -134,11 +134,9 @@ pub(crate) fn has_chain(family: Family, table: &str, chain: &str) -> bool {
     matches!(found, Ok(Some(_)))
 }
 
-/// The rules of a chain, or none if it cannot be read.
-pub(super) fn read_chain(family: u8, table: &str, chain: &str) -> Vec<Jump<u64>> {
-    Socket::open(Subsystem::Netfilter)
-        .and_then(|mut socket| read_jumps(&mut socket, family, table, chain))
-        .unwrap_or_default()
+/// The rules of a chain, or none if it does not exist.
+pub(super) fn read_chain(family: u8, table: &str, chain: &str) -> Result<Vec<Jump<u64>>, SocketError> {
+    read_jumps(&mut Socket::open(Subsystem::Netfilter)?, family, table, chain)
 }
 
 /// A chain that is attached to a hook.
@@ -266,6 +264,7 @@ fn parse_jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
     let target = match text(last, EXPR_NAME)? {
         "target" => text(data, NFTA_TARGET_NAME)?,
         "reject" => "REJECT",
+        "queue" => "NFQUEUE",
         "lookup" => VERDICT_MAP,
         "immediate" => {
             let verdict = find_attr(find_attr(data, NFTA_IMMEDIATE_DATA)?, DATA_VERDICT)?;

@@ -1,4 +1,4 @@
-//! Finds the addresses on which node ports stop working when this proxy replaces kube-proxy.
+//! Finds the addresses on which node ports open or close when this proxy replaces kube-proxy.
 
 use std::net::IpAddr;
 
@@ -7,48 +7,77 @@ use service_netlink::message::family_number;
 
 use super::{
     firewall::read_legacy,
-    ipvs,
-    matches::Match,
+    ipvs::{self, Interface},
     netlink,
     plan::{Jump, KUBE_NODEPORTS},
+    warnings::Replacement,
 };
-use crate::{addresses, endpoint::Protocol, sync::PlanInputs};
+use crate::{config::NodePortAddresses, endpoint::Protocol};
 
 pub(crate) const CLOSED_ADDRESSES: &str = "node ports will stop working on addresses where the previous rules served them; to keep \
     the node ports working, use kube-proxy's configuration file, or --proxy-mode=iptables with kube-proxy's --nodeport-addresses";
 
-/// Returns the addresses that will lose their node ports, as text, or `None` if there is no such address. `localhost` is whether this proxy
-/// serves node ports on 127.0.0.1.
-pub(crate) async fn closed_addresses(
-    families: &[Family],
-    inputs: PlanInputs<'_>,
-    localhost: bool,
-) -> Option<String> {
-    let interfaces = addresses::of_interfaces().unwrap_or_default();
-    let ipvs_node_port_ips = ipvs::usage().unwrap_or_default().node_port_ips;
-    let mut lost = Vec::new();
-    for &family in families {
-        let mut jumps = node_port_jumps(netlink::read_chain(family_number(family), "nat", "KUBE-SERVICES"));
-        jumps.extend(node_port_jumps(
-            read_legacy(family, "nat").await.ok().flatten().unwrap_or_default().jumps,
-        ));
-        let was_served = |ip: &IpAddr| {
-            let is_usable = !matches!(ip, IpAddr::V6(ip) if ip.is_loopback() || ip.is_unicast_link_local());
-            let admits =
-                |matches: &Vec<Match>| !matches.iter().any(|test| test.excludes(Protocol::Tcp, *ip, 0, &[]));
-            ipvs_node_port_ips.contains(ip) || (is_usable && jumps.iter().any(admits))
-        };
-        let served_ips = inputs.node.node_port_ips(inputs.settings, family);
-        let kept = |ip: &IpAddr| {
-            if ip.is_loopback() { localhost } else { served_ips.as_ref().is_none_or(|ips| ips.contains(ip)) }
-        };
-        let local = interfaces.iter().filter(|ip| Family::of(**ip) == family);
-        lost.extend(local.filter(|ip| was_served(ip) && !kept(ip)).map(IpAddr::to_string));
+impl Replacement<'_> {
+    /// Returns the addresses that will lose their node ports, as text, or `None` if there is no such address.
+    pub(crate) async fn closed_addresses(self) -> Option<String> {
+        self.list_addresses(|ip, was_served| {
+            let ips = self.inputs.node.node_port_ips(self.inputs.settings, Family::of(ip));
+            let is_served = if ip.is_loopback() {
+                self.sysctls.route_localnet
+            } else {
+                ips.is_none_or(|ips| ips.contains(&ip))
+            };
+            was_served && !is_served
+        })
+        .await
     }
-    (!lost.is_empty()).then(|| lost.join(", "))
+
+    /// Warns if kube-proxy restricts its node ports to some addresses, and this proxy has no setting that says what to do about that.
+    pub(super) async fn opened_addresses_warning(self) -> Option<String> {
+        if !self.is_mode_unset || self.inputs.settings.node_port_addresses != NodePortAddresses::All {
+            return None;
+        }
+        let is_used = |ip| self.inputs.cluster.has_services(Family::of(ip));
+        let opened =
+            self.list_addresses(|ip, was_served| !was_served && !ip.is_loopback() && is_used(ip)).await?;
+        Some(format!(
+            "kube-proxy keeps the node ports closed on {opened}, but this proxy has no mode and would open them on all addresses; pass \
+             kube-proxy's configuration file or its --nodeport-addresses to keep them closed, or --proxy-mode=iptables to open them"
+        ))
+    }
+
+    /// Lists the node's addresses that `select` accepts. It also gets whether kube-proxy's mode `iptables` or `ipvs` serves node ports on
+    /// the address. A family without such rules is skipped.
+    async fn list_addresses(self, select: impl Fn(IpAddr, bool) -> bool) -> Option<String> {
+        let node_ips = Interface::read().unwrap_or_default().node_ips;
+        let ipvs_ips = ipvs::usage().unwrap_or_default().node_port_ips;
+        let is_usable =
+            |ip: &IpAddr| !matches!(ip, IpAddr::V6(ip) if ip.is_loopback() || ip.is_unicast_link_local());
+        let mut selected = Vec::new();
+        for &family in self.families {
+            let nft = netlink::read_chain(family_number(family), "nat", "KUBE-SERVICES").unwrap_or_default();
+            let legacy = read_legacy(family, "nat").await.ok().flatten().unwrap_or_default();
+            // IPVS reveals its addresses only if a Service has a node port.
+            let has_rules = if ipvs::has_ipvs_interface() {
+                ipvs_ips.iter().any(|ip| Family::of(*ip) == family)
+            } else {
+                netlink::has_chain(family, "nat", KUBE_NODEPORTS)
+                    || legacy.chains.iter().any(|chain| chain == KUBE_NODEPORTS)
+            };
+            for &ip in node_ips.iter().filter(|ip| Family::of(**ip) == family && is_usable(ip)) {
+                let was_served = ipvs_ips.contains(&ip) || serves(&nft, ip) || serves(&legacy.jumps, ip);
+                if (was_served || has_rules) && select(ip, was_served) {
+                    selected.push(ip.to_string());
+                }
+            }
+        }
+        (!selected.is_empty()).then(|| selected.join(", "))
+    }
 }
 
-/// The matches of each rule that leads to the node ports.
-fn node_port_jumps<Id>(rules: Vec<Jump<Id>>) -> Vec<Vec<Match>> {
-    rules.into_iter().filter(|rule| rule.target == KUBE_NODEPORTS).map(|rule| rule.matches).collect()
+/// Whether one of the rules leads from an address to the node ports.
+fn serves<Id>(rules: &[Jump<Id>], ip: IpAddr) -> bool {
+    rules
+        .iter()
+        .any(|rule| rule.target == KUBE_NODEPORTS && rule.can_match(Protocol::Tcp, (ip, 0).into(), &[]))
 }

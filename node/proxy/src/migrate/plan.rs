@@ -1,9 +1,15 @@
 //! Decides what to remove from one iptables table, and whether the table acts as a firewall. No I/O.
 
-use std::collections::{BTreeMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashSet},
+    net::SocketAddr,
+};
 
 use super::matches::Match;
-use crate::iptables::{self, is_built_in, is_proxy_chain};
+use crate::{
+    endpoint::Protocol,
+    iptables::{self, is_built_in, is_proxy_chain},
+};
 
 pub(super) const KUBE_FORWARD: &str = "KUBE-FORWARD";
 pub(super) const KUBE_NODEPORTS: &str = "KUBE-NODEPORTS";
@@ -34,6 +40,13 @@ pub(super) struct Jump<Id> {
     /// The rule's position in its chain, counted from 1.
     pub(super) number: usize,
     pub(super) id: Id,
+}
+
+impl<Id> Jump<Id> {
+    /// Whether the rule can match a packet to this destination. An interface whose name has one of the `internal` prefixes does not count.
+    pub(super) fn can_match(&self, protocol: Protocol, to: SocketAddr, internal: &[String]) -> bool {
+        !self.matches.iter().any(|test| test.excludes(protocol, to.ip(), to.port(), internal))
+    }
 }
 
 /// The part of a table that was read.

@@ -9,7 +9,7 @@ use super::{
     has_nftables,
     ipvs::{self, DrainSettings, has_ipvs_interface},
     netlink,
-    plan::{Inventory, Jump, KUBE_MARK_MASQ, KUBE_NODEPORTS},
+    plan::{Inventory, Jump, KUBE_FORWARD, KUBE_MARK_MASQ, KUBE_NODEPORTS},
 };
 use crate::{
     addresses,
@@ -33,6 +33,7 @@ pub(crate) struct Replacement<'a> {
     pub(crate) drain: &'a DrainSettings,
     pub(crate) iptables: IptablesVariant,
     pub(crate) opens_health_ports: bool,
+    pub(crate) is_mode_unset: bool,
 }
 
 impl Replacement<'_> {
@@ -195,10 +196,12 @@ impl Replacement<'_> {
     fn forwarding_warning<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
         let consequence = if has_ipvs_interface() {
             "IPVS traffic bypasses FORWARD, but this proxy's traffic must pass it, so Services can fail after the takeover"
-        } else if self.inputs.cluster.mode() != Mode::Nftables || self.backend == Backend::Iptables {
-            return None;
-        } else {
+        } else if self.inputs.cluster.mode() == Mode::Nftables && self.backend == Backend::Nftables {
             "mode nftables does not write KUBE-FORWARD, so node ports can fail, at the latest after a reboot"
+        } else if filter.drops_before("FORWARD", KUBE_FORWARD) {
+            "they do not reach KUBE-FORWARD, so node ports can fail"
+        } else {
+            return None;
         };
         filter.drops("FORWARD").then_some(format!(
             "the FORWARD chain drops packets: {consequence}; unless the network plugin accepts all traffic to and from pods, {}",

@@ -100,10 +100,10 @@ pub(crate) fn plan_base(
 
 /// Moves the rules of each NAT base chain to a new chain that runs just before iptables.
 ///
-/// The emptied chains stay. A starting kube-proxy recreates them, and that is how every release of this proxy detects kube-proxy.
+/// The emptied chains stay. A starting kube-proxy recreates them, and that is how this proxy detects kube-proxy.
 ///
-/// The new names contain a slash, like the names of a Service's chains. So after a rollback, kube-proxy or an older release of this proxy
-/// removes the new chains as leftovers of a deleted Service.
+/// The new names contain a slash, like the names of a Service's chains. So mode `nftables` of either proxy removes the new chains as
+/// leftovers of a deleted Service.
 pub(crate) fn precede_iptables(fragment: &mut Fragment, mark: u32) {
     let mut early = vec![mark_hairpin(mark)];
     for chain in &mut fragment.chains {
@@ -318,7 +318,7 @@ fn masquerading(view: View<'_>) -> Chain {
 /// Plans the chain for packets that are still addressed to the Service range after DNAT, because no Service has their address and port.
 ///
 /// Such packets may be meant for a pod or a host in that range, so each mode blocks only as much as the same mode of kube-proxy blocks. The
-/// chain exists even if it is empty, so that a full sync removes any rules that another mode or an earlier release left in it.
+/// chain exists even if it is empty, so that a full sync removes any rules that another mode left in it.
 fn cluster_ips_check(mode: Mode, cidrs: &[IpNet]) -> Chain {
     let mut rules = Vec::new();
     if mode != Mode::Iptables {

@@ -15,7 +15,10 @@ use std::{
 };
 
 use ipnet::IpNet;
-use service_api::address::{Cidr, Family};
+use service_api::{
+    address::{Cidr, Family},
+    keys,
+};
 use service_client::{
     objects::{IdentityWire, NodeWire, metadata::label},
     watch::listing::Listing,
@@ -33,13 +36,6 @@ use crate::{
     objects::{ServiceCidrWire, ServiceWire, SliceWire},
     scheduler::Scheduler,
 };
-
-/// The label that assigns a Service to another proxy. It has no effect if it is set on a slice.
-pub const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
-/// The label that marks the slices of a headless Service. It has no effect if it is set on a Service.
-pub const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
-/// The label that ties a slice to its Service.
-pub const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
 /// An event of a watch.
 #[derive(Debug)]
@@ -243,7 +239,7 @@ impl Cluster {
             WatchEvent::Object(wire) => {
                 let Some(key) = key_of(&wire.metadata.namespace, &wire.metadata.name) else { return touched };
                 self.services_listed.see(|| key.clone());
-                let ours = label(&wire.metadata, PROXY_NAME_LABEL) == self.proxy_name.as_deref();
+                let ours = label(&wire.metadata, keys::PROXY_NAME) == self.proxy_name.as_deref();
                 let info = ours.then(|| ServiceInfo::read(&wire)).flatten();
                 self.put_service(key, info.map(|info| (info, &wire)), &mut touched);
             }
@@ -273,7 +269,7 @@ impl Cluster {
                 };
                 let slice_key: Arc<str> = slice.as_str().into();
                 self.slices_listed.see(|| Arc::clone(&slice_key));
-                let owner = owner_of(&wire).filter(|_| label(&wire.metadata, HEADLESS_LABEL).is_none());
+                let owner = owner_of(&wire).filter(|_| label(&wire.metadata, keys::HEADLESS).is_none());
                 // A slice whose label now names another Service is removed from its former Service.
                 if self.owners.get(&slice_key) != owner.as_ref() {
                     self.drop_slice(&slice_key, &mut touched);
@@ -418,7 +414,7 @@ fn key_of(namespace: &str, name: &str) -> Option<ServiceKey> {
 }
 
 fn owner_of(wire: &SliceWire) -> Option<ServiceKey> {
-    key_of(&wire.metadata.namespace, label(&wire.metadata, SERVICE_LABEL)?)
+    key_of(&wire.metadata.namespace, label(&wire.metadata, keys::SERVICE_NAME)?)
 }
 
 /// Parses a CIDR as leniently as the API server's validation, which accepts surrounding spaces and host bits.

@@ -3,12 +3,14 @@
 use std::{net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
-use service_api::address::{Family, parse_lenient};
+use service_api::{
+    address::{Family, parse_lenient},
+    keys,
+};
 use service_client::objects::NodeWire;
 
 use super::net;
 
-const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The taint that the cluster autoscaler sets on a node that it is about to delete.
 const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
 
@@ -33,7 +35,7 @@ impl NodeInfo {
             all.filter_map(|address| parse_lenient(&address.address))
         };
         Self {
-            zone: wire.metadata.labels.get(ZONE_LABEL).map(Into::into),
+            zone: wire.metadata.labels.get(keys::ZONE).map(Into::into),
             addresses: addresses_of_type("InternalIP").chain(addresses_of_type("ExternalIP")).collect(),
             pod_cidrs: wire.spec.pod_cidrs.iter().filter_map(|text| net(text)).collect(),
             leaving: wire.metadata.deletion_timestamp.is_some()

@@ -3,14 +3,16 @@
 use std::{net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
-use service_api::address::{Family, parse_lenient};
+use service_api::{
+    address::{Family, parse_lenient},
+    keys,
+};
 use smallvec::SmallVec;
 
 use super::net;
 use crate::{
     endpoint::Protocol,
     objects::{IngressWire, ServiceWire},
-    scheduler::SCHEDULER_ANNOTATION,
 };
 
 /// The default timeout of session affinity, in seconds: three hours, as in the API.
@@ -94,7 +96,7 @@ impl ServiceInfo {
                 .filter(|_| is_load_balancer && external_local),
             created: wire.metadata.creation_timestamp.unix_seconds().unwrap_or(0),
             uid: (!wire.metadata.uid.is_empty()).then(|| wire.metadata.uid.as_str().into()),
-            scheduler: wire.metadata.annotations.get(SCHEDULER_ANNOTATION).map(Into::into),
+            scheduler: wire.metadata.annotations.get(keys::SCHEDULER).map(Into::into),
         })
     }
 

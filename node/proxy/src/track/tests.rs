@@ -12,7 +12,7 @@ fn slice(name: &str, service: Option<&str>, addresses: &[&str]) -> SliceWire {
     let endpoints: Vec<_> =
         addresses.iter().map(|address| json!({"addresses": [address], "nodeName": "one"})).collect();
     serde_json::from_value(json!({
-        "metadata": {"namespace": "demo", "name": name, "labels": service.map(|name| json!({SERVICE_LABEL: name}))},
+        "metadata": {"namespace": "demo", "name": name, "labels": service.map(|name| json!({keys::SERVICE_NAME: name}))},
         "addressType": "IPv4", "ports": [{"name": "http", "port": 8080}], "endpoints": endpoints}))
     .unwrap()
 }
@@ -33,9 +33,9 @@ fn only_services_with_a_cluster_ip_are_cached(#[case] spec: Value, #[case] is_ca
 }
 
 #[rstest]
-#[case(PROXY_NAME_LABEL, None, false)]
-#[case(PROXY_NAME_LABEL, Some("mine"), true)]
-#[case(HEADLESS_LABEL, None, true)]
+#[case(keys::PROXY_NAME, None, false)]
+#[case(keys::PROXY_NAME, Some("mine"), true)]
+#[case(keys::HEADLESS, None, true)]
 #[case("other", Some("mine"), false)]
 #[case("other", None, true)]
 fn the_proxy_name_label_selects_the_proxy_of_a_service(
@@ -50,8 +50,8 @@ fn the_proxy_name_label_selects_the_proxy_of_a_service(
 }
 
 #[rstest]
-#[case(HEADLESS_LABEL, false)]
-#[case(PROXY_NAME_LABEL, true)]
+#[case(keys::HEADLESS, false)]
+#[case(keys::PROXY_NAME, true)]
 fn only_the_headless_label_hides_a_slice(
     #[case] label: &str,
     #[case] is_cached: bool,
@@ -172,7 +172,7 @@ fn the_first_round_robin_endpoint_varies_by_node_and_slice_version() {
     let start = |node: &str, version: u32| {
         let mut cluster = Cluster::new(node);
         let slice = serde_json::json!({"addressType": "IPv4", "metadata": {"namespace": "demo", "name": "web",
-            "resourceVersion": version.to_string(), "labels": {SERVICE_LABEL: "web"}}});
+            "resourceVersion": version.to_string(), "labels": {keys::SERVICE_NAME: "web"}}});
         cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()));
         let mut endpoints: Vec<u8> = (0..10).collect();
         Scheduler::RoundRobin.rotate(&mut endpoints, cluster.salt(&ServiceKey::new("demo", "web")));

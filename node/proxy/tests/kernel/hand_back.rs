@@ -6,11 +6,8 @@ use service_proxy::plan::RuleLayout::{self, KubeProxy, Shared};
 
 use crate::{
     kube_proxy,
-    layouts::assert_traffic_flows,
-    namespace::repeat_during,
     network::{Network, request},
-    proxy::{delete_unused_chains, frontends, start_syncer},
-    rules::{list_table, sorted_blocks},
+    proxy::{frontends, start_syncer},
     scene::{ready_endpoint, sample_fixture},
 };
 
@@ -31,24 +28,6 @@ fn kube_proxy_syncs_both_families_on_a_single_stack_node(
     drop(kube_proxy::KubeProxy::start(&network, &fixture));
     assert_eq!(request(&network.pod, "10.96.0.1:80"), "client from 10.7.0.2");
     assert_eq!(request(&network.pod, "[fd00:96::1]:80"), "client from fd00:70::2");
-}
-
-#[test]
-#[ignore = "needs root, ip and nft"]
-fn the_shared_layout_of_the_last_release_is_upgraded_in_place() {
-    let (network, fixture) = (Network::new(), sample_fixture());
-    start_syncer(&network.node, Shared, &fixture);
-    let chains = || sorted_blocks(&network.node.run("nft", &["--terse", "list table ip kube-proxy"]));
-    let desired = chains();
-    network.node.load(include_str!("released-shared-layout.nft"));
-    repeat_during(
-        || assert_traffic_flows(&network),
-        || delete_unused_chains(&mut start_syncer(&network.node, Shared, &fixture)),
-    );
-    assert_eq!(chains(), desired);
-    let table = sorted_blocks(&list_table(&network.node, "ip"));
-    let users: Vec<_> = table.iter().filter(|chain| chain.contains("@nodeport-ips")).collect();
-    assert!(users.iter().all(|chain| !chain.starts_with("chain shared/")), "{users:?}");
 }
 
 #[rstest]

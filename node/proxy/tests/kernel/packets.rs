@@ -9,14 +9,14 @@ use std::{
 
 use rstest::rstest;
 use serde_json::json;
-use service_api::address::Family;
+use service_api::{address::Family, keys};
 use service_proxy::{
     config::NodePortAddresses,
     conntrack::{Cleaner, UdpServices},
     endpoint::ServiceKey,
     nft::inspect,
     plan::RuleLayout,
-    track::{HEADLESS_LABEL, PROXY_NAME_LABEL, SERVICE_LABEL, WatchEvent},
+    track::WatchEvent,
 };
 
 use crate::{
@@ -268,11 +268,11 @@ fn a_million_clients_of_one_service_do_not_end_the_affinity_of_another(#[case] b
 fn a_slice_is_ignored_only_if_it_has_the_headless_label() {
     // The headless label has no effect on a Service, and the proxy name label has no effect on a slice.
     let (network, mut fixture) = (Network::new(), Fixture::new());
-    let service = json!({"metadata": {"namespace": "demo", "name": "web", "labels": {HEADLESS_LABEL: ""}},
+    let service = json!({"metadata": {"namespace": "demo", "name": "web", "labels": {keys::HEADLESS: ""}},
         "spec": {"clusterIPs": ["10.96.0.1"], "ports": [{"port": 80}]}});
     fixture.cluster.on_service(WatchEvent::Object(serde_json::from_value(service).unwrap()));
-    for (name, label, ip) in [("a", PROXY_NAME_LABEL, "10.7.0.2"), ("b", HEADLESS_LABEL, "10.7.1.2")] {
-        let slice = json!({"metadata": {"namespace": "demo", "name": name, "labels": {SERVICE_LABEL: "web", label: "x"}},
+    for (name, label, ip) in [("a", keys::PROXY_NAME, "10.7.0.2"), ("b", keys::HEADLESS, "10.7.1.2")] {
+        let slice = json!({"metadata": {"namespace": "demo", "name": name, "labels": {keys::SERVICE_NAME: "web", label: "x"}},
             "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": [ready_endpoint(ip, "two")]});
         fixture.cluster.on_slice(WatchEvent::Object(serde_json::from_value(slice).unwrap()));
     }

@@ -10,10 +10,12 @@ use std::{
 use rstest::rstest;
 use rustix::net::{self, AddressFamily, SocketType, sockopt};
 use serde_json::json;
-use service_api::address::Family::{self, V4, V6};
+use service_api::{
+    address::Family::{self, V4, V6},
+    keys,
+};
 use service_proxy::{
     plan::RuleLayout::{self, KubeProxy, Shared},
-    scheduler::SCHEDULER_ANNOTATION,
     track::Touched,
 };
 
@@ -54,7 +56,7 @@ fn set_service(
         &name,
         &json!({"type": "NodePort", "clusterIPs": BOTH_FAMILIES.map(|family| address(family, CLUSTER_IP_NETWORK, n)),
             "ports": [{"name": "http", "port": 80, "nodePort": 30_000 + n}], "sessionAffinity": affinity,
-            "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 600}}, "annotations": {SCHEDULER_ANNOTATION: scheduler}}),
+            "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 600}}, "annotations": {keys::SCHEDULER: scheduler}}),
     );
     for family in BOTH_FAMILIES {
         let endpoints = endpoints

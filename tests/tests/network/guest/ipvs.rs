@@ -444,6 +444,28 @@ async fn a_blocked_node_port_stays_blocked_while_kube_proxy_restarts() {
     assert!(!ours.output().contains("taking over"), "{}", ours.output());
 }
 
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn node_ports_that_ipvs_keeps_closed_need_a_setting() {
+    let node = start_node().await;
+    sh("ip addr add 192.0.2.9/24 dev to-outside");
+    let kubeconfig = node.lab.kubectl.kubeconfig.display();
+    let preflight = || {
+        sh(&format!(
+            "{BINARY} proxy --preflight --hostname-override=n1 --kubeconfig={kubeconfig} 2>&1 || true"
+        ))
+    };
+    node.configure(&format!("{IPVS_CONFIG}\nnodePortAddresses: [primary]"), "");
+    let upstream = start_kube_proxy(&node).await;
+    assert!(request("outside", Tcp, "192.0.2.9:30077").is_err());
+    has(&preflight(), &["proxy-mode failed", "192.0.2.9"]);
+    upstream.terminate().await.unwrap();
+
+    node.configure(IPVS_CONFIG, "");
+    let _upstream = start_kube_proxy(&node).await;
+    has(&preflight(), &["the proxy can run"]);
+}
+
 /// The guest has no programs with the names of legacy iptables.
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]

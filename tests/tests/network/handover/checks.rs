@@ -3,7 +3,7 @@
 use std::{sync::mpsc, time::Duration};
 
 use rstest::rstest;
-use service_tests::{cli::user::has, servers::process::Process};
+use service_tests::{cli::user::has, require, servers::process::Process};
 use tokio::{process::Command, time::sleep};
 
 use super::PROBES;
@@ -19,10 +19,14 @@ const NEEDS_A_MODE: &str = "changes nothing until it has a mode";
 
 /// Starts our proxy without iptables programs and without a configuration file.
 fn spawn(node: &Node, flags: &str) -> Process {
+    spawn_with_path(node, flags, "/nonexistent")
+}
+
+fn spawn_with_path(node: &Node, flags: &str, path: &str) -> Process {
     let mut command = Command::new(BINARY);
     command.args(["proxy", "--hostname-override=n1", "--conntrack-max-per-core=0", "--sync-period=1s"]);
     command.arg(format!("--probe-bind-address={PROBES}")).args(flags.split_whitespace());
-    command.env("PATH", "/nonexistent").env("KUBECONFIG", &node.lab.kubectl.kubeconfig);
+    command.env("PATH", path).env("KUBECONFIG", &node.lab.kubectl.kubeconfig);
     let log = format!("log-{}", node.dir.path().read_dir().unwrap().count());
     Process::start(command, &node.dir.path().join(log)).unwrap()
 }
@@ -218,6 +222,45 @@ async fn an_upgrade_without_a_mode_changes_nothing(
     node.start_our_proxy(flags).await.terminate().await.unwrap();
     let _next = serve(&node, flags).await;
     assert!(from_client(SECOND_ADDRESS).is_some());
+}
+
+#[rstest]
+#[case::one_address("192.0.2.1/32")]
+#[case::no_address("198.51.100.0/24")]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn node_ports_that_kube_proxy_keeps_closed_need_a_setting(
+    #[case] range: &str,
+    #[values("nft", "legacy")] variant: &str,
+) {
+    let node = Node::start().await;
+    node.use_iptables(variant);
+    let spawn = |flags: &str| spawn_with_path(&node, flags, &require::variable("PATH"));
+    let upstream = node.start_kube_proxy().await;
+    assert!(spawn("--preflight").ended().await.unwrap().0.success());
+    upstream.terminate().await.unwrap();
+
+    node.configure(&format!("nodePortAddresses: [{range}]"), "");
+    let upstream = node.start_kube_proxy().await;
+    for flags in
+        ["--proxy-mode=iptables", "--nodeport-addresses=primary", "--ignore-takeover-checks=proxy-mode"]
+    {
+        let (status, log) = spawn(&format!("--preflight {flags}")).ended().await.unwrap();
+        assert!(status.success(), "{flags}: {log}");
+    }
+    let (status, log) = spawn("--preflight").ended().await.unwrap();
+    assert!(!status.success(), "{log}");
+    has(&log, &["proxy-mode failed", "192.0.2.9", "--nodeport-addresses"]);
+
+    let mut ours = spawn("");
+    until_logged(&mut ours, "proxy-mode failed").await;
+    upstream.terminate().await.unwrap();
+    until_logged(&mut ours, HOLDING_BACK).await;
+    assert_eq!(from_client(SECOND_ADDRESS), None);
+    sh(&format!(
+        "for tool in iptables-{variant} ip6tables-{variant}; do $tool -t nat -F; $tool -t nat -X; done"
+    ));
+    until_logged(&mut ours, SERVING).await;
 }
 
 /// kube-proxy empties the chains of our mode `iptables` when it takes the table over, but does not delete them yet.

@@ -53,6 +53,8 @@ const MATCHING: &[&str] = &[
     "-m recent --name ban --rcheck -j DROP",
     "-m comment --comment 'not -p icmp --dport 22 -i cali+' -j DROP",
     "-m comment --comment 'x\" -p icmp -j ACCEPT' -j DROP",
+    "-m comment --comment 'a line break at the end\n' -j DROP",
+    "-p tcp --dport 30077 -j NFQUEUE",
 ];
 
 /// Reports the mode `ipvs` on kube-proxy's metrics port until the task is aborted.
@@ -115,9 +117,27 @@ async fn only_an_iptables_rule_that_can_match_a_service_fails(#[values("nft", "l
     iptables("-P INPUT DROP");
     has(&finding(&node).await.unwrap(), &["the policy of", "INPUT"]);
     iptables("-P INPUT ACCEPT");
+    for table in ["mangle", "security"] {
+        iptables(&format!("-t {table} -A INPUT -p tcp --dport 30077 -j DROP"));
+        has(&finding(&node).await.expect(table), &["rule 1 of", table]);
+        iptables(&format!("-t {table} -F"));
+    }
 
     node.lab.ok("create service clusterip git --tcp=22").await;
     has(&finding(&node).await.unwrap(), &["default/git", ":22/tcp"]);
+}
+
+/// The programs cannot list a table if they lack one of its extensions, as the image's do with those of xtables-addons.
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_legacy_table_that_cannot_be_read_fails() {
+    let node = Node::start().await;
+    let _upstream = start_stand_in().await;
+    sh("iptables-legacy -A INPUT -p tcp --dport 30077 -m length --length 1:999 -j DROP");
+    let arguments = format!("XTABLES_LIBDIR=/nonexistent {BINARY} proxy --proxy-mode=ipvs --preflight");
+    let (status, log) = node.spawn("env", &arguments).ended().await.unwrap();
+    assert!(!status.success(), "{log}");
+    has(&log, &["ipvs-firewall failed: rules that cannot be read", "Can't find library"]);
 }
 
 #[tokio::test]

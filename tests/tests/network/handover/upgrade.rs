@@ -32,12 +32,13 @@ async fn add_services_with_chains_of_their_own(node: &Node) {
     node.lab.ok("annotate service in-turn service-control-plane.io/scheduler=round-robin").await;
 }
 
-/// The proxy runs twice. The first run uses mode `nftables` to simulate release 0.4.0, which wrote the same rules if it detected no
-/// firewall. The second run is the upgrade.
+/// Mode `nftables` writes no `KUBE-FORWARD`, so the next mode adds the jump.
 #[rstest]
 #[case::ban("iptables", "-s 192.0.2.2 -j REJECT", false)]
 #[case::legacy_ban("iptables-legacy", "-s 192.0.2.2 -j REJECT", false)]
 #[case::firewall("iptables", "-j REJECT", true)]
+#[case::ban_and_firewall("iptables", "-s 192.0.2.2 -j REJECT; iptables -A FORWARD -j REJECT", false)]
+#[case::ban_and_policy("iptables", "-s 192.0.2.2 -j REJECT; iptables -P FORWARD DROP", false)]
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
@@ -64,18 +65,51 @@ async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
 }
 
 /// The image of release 0.11.0 had no iptables programs, so its proxy wrote nothing to a legacy firewall.
+#[rstest]
+#[case::open("ACCEPT", false)]
+#[case::closed("DROP", false)]
+#[case::after_a_failed_write("ACCEPT", true)]
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn a_proxy_that_gains_the_legacy_programs_does_not_bypass_a_ban() {
+async fn a_proxy_that_gains_the_legacy_programs_does_not_bypass_a_ban(
+    #[case] policy: &str,
+    #[case] fails_once: bool,
+) {
     let node = Node::start().await;
-    sh("iptables-legacy -N KUBE-KUBELET-CANARY; iptables-legacy -A FORWARD -s 192.0.2.2 -j REJECT");
+    sh(&format!(
+        "iptables-legacy -N KUBE-KUBELET-CANARY; iptables-legacy -A FORWARD -s 192.0.2.2 -j REJECT; iptables-legacy -P FORWARD {policy}"
+    ));
     let mut old = node.spawn("env", &format!("PATH=/nonexistent {BINARY} proxy"));
     until_logged(&mut old, SERVING).await;
     old.terminate().await.unwrap();
-    let _new = node.start_our_proxy("").await;
+    let program = node.dir.path().join("iptables-legacy-restore").display().to_string();
+    if fails_once {
+        // This stands for a lock that another program holds.
+        sh(&format!(
+            r#"printf '%s\n' '#!/bin/sh' 'rules=$(cat); case $rules in *KUBE-FORWARD*) exit 4; esac' \
+                'echo "$rules" | xtables-legacy-multi iptables-restore "$@"' >{program}; chmod +x {program}"#
+        ));
+    }
+    let new = node.start_our_proxy("--sync-period=1s").await;
+    assert_eq!(new.output().contains("cannot maintain KUBE-FORWARD"), fails_once);
+    sh(&format!("rm -f {program}"));
+    until("the jump exists", || sh("iptables-legacy -S FORWARD").contains("KUBE-FORWARD")).await;
     assert_eq!(from_client(NODE_PORT), None);
     sh("iptables-legacy -D FORWARD -s 192.0.2.2 -j REJECT; iptables-legacy -P FORWARD DROP");
     assert!(from_client(NODE_PORT).is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn the_proxy_warns_if_the_jump_below_a_ban_is_unreachable() {
+    let node = Node::start().await;
+    sh(
+        "iptables -N zone; iptables -A zone -s 192.0.2.2 -j REJECT; iptables -A zone -j REJECT; iptables -A FORWARD -j zone",
+    );
+    node.start_our_proxy("--proxy-mode=nftables").await.terminate().await.unwrap();
+    let mut ours = node.start_our_proxy("--sync-period=1s").await;
+    assert_eq!(from_client(NODE_PORT), None);
+    until_logged(&mut ours, "they do not reach KUBE-FORWARD").await;
 }
 
 /// `SCM_OLD_BINARY` names the binary of a release to upgrade from, in mode `iptables`. If it is unset, the test upgrades from the current

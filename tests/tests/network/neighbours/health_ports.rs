@@ -62,7 +62,7 @@ async fn a_port_is_open_only_while_its_service_has_it(#[values("nft", "legacy")]
     assert!(!rules().contains("KUBE-NODEPORTS"), "{}", rules());
 }
 
-/// The client is banned, and the pod stands for a load balancer. Deleting the jump simulates release 0.9.0, which did not write it.
+/// The client is banned, and the pod stands for a load balancer. Deleting the jump simulates a proxy that did not write it.
 #[rstest]
 #[case::policy("nft", "-P INPUT DROP")]
 #[case::any_interface("nft", "-A INPUT -i + -j REJECT")]

@@ -94,6 +94,7 @@ impl Agent {
             let drops_invalid = drops_invalid && !table.may_be_the_wrong_variant().await;
             let is_upgrade = firewall.upgraded_families.contains(&family);
             let placement = if is_upgrade { Placement::BelowBans } else { Placement::Top };
+            let mut error = None;
             for chain in [FilterChain::Forward { mark, drops_invalid }, firewall.node_ports_chain(family)] {
                 let mut result = table.maintain(&chain, placement, is_startup).await;
                 if result.is_err() && matches!(chain, FilterChain::Forward { drops_invalid: true, .. }) {
@@ -105,17 +106,13 @@ impl Agent {
                         self.reporter.warn_once(CANNOT_DROP_INVALID.to_owned());
                     }
                 }
-                match result {
-                    Ok(()) if matches!(chain, FilterChain::NodePorts(_)) => {
-                        firewall.upgraded_families.retain(|upgraded| *upgraded != family);
-                    }
-                    Err(error) if self.cluster.has_services(family) => {
-                        failure
-                            .get_or_insert(format!("cannot maintain {} for {family}: {error}", chain.name()));
-                    }
-                    _ => {}
-                }
+                let describe = |error| format!("cannot maintain {} for {family}: {error}", chain.name());
+                error = error.or(result.err().map(describe));
             }
+            if error.is_none() {
+                firewall.upgraded_families.retain(|upgraded| *upgraded != family);
+            }
+            failure = failure.or(error.filter(|_| self.cluster.has_services(family)));
         }
         let had_failed = std::mem::replace(&mut firewall.has_failed, failure.is_some());
         if let Some(failure) = failure.filter(|_| !had_failed) {
