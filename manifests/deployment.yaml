@@ -99,13 +99,11 @@ spec:
               scheme: HTTPS
             periodSeconds: 5
             timeoutSeconds: 5
-          # See docs/performance.md for memory use. There is no CPU limit, because throttling delays endpoint removal.
+          # See docs/performance.md for memory use. There are no limits: throttling delays endpoint removal, and memory grows with the cluster.
           resources:
             requests:
               cpu: 50m
               memory: 70Mi
-            limits:
-              memory: 280Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

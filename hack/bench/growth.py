@@ -5,8 +5,8 @@ Usage: SCM_BINARY=path hack/bench/growth.py [SHAPE...]    (default: all)
 
 Each shape gets a new lab at each size. Its objects are created one at a time while the daemons follow, and a daemon's figure is its CPU
 from the first object until all are idle. Where one object grows, each change has to rewrite it, so the number of changes is fixed instead:
-the daemons start on the complete objects, and 50 pods then become unready. Health checks never end, so they run for 6 s.
-A command's figure is the lowest of three runs.
+the daemons start on the complete objects, and 50 pods then become unready. Where Nodes grow, only the joining of a tenth
+more is measured. Health checks never end, so they run for 6 s. A command's figure is the lowest of three runs.
 """
 
 import contextlib
@@ -96,14 +96,29 @@ def overlapping(count: int) -> Iterator[Json]:
         yield service(number, type="NodePort", ipFamilyPolicy="RequireDualStack", selector=selector, ports=ports)
 
 
+def node_in_zone(number: int) -> Json:
+    new = node(f"node-{number}")
+    new["metadata"]["labels"]["topology.kubernetes.io/zone"] = "abc"[number % 3]
+    new["status"]["allocatable"] = {"cpu": "4"}
+    return new
+
+
 def many_pods(count: int) -> Iterator[Json]:
-    for number in range(1, count // 10):
-        new = node(f"node-{number}")
-        new["metadata"]["labels"]["topology.kubernetes.io/zone"] = "abc"[number % 3]
-        yield new
+    yield from map(node_in_zone, range(1, count // 10))
     yield from (pod(number, {"app": "shop"}, nodes=count // 10) for number in range(count))
     yield service(0, selector={"app": "shop"}, ipFamilyPolicy="RequireDualStack", trafficDistribution="PreferClose")
     yield service(1, selector={"app": "shop"}, type="NodePort", externalTrafficPolicy="Local")
+
+
+def hinted(count: int) -> Iterator[Json]:
+    """Ten Services with `topology-mode: Auto` share 4.5 pods for each Node. A tenth more Nodes then join, and each changes the zones' shares."""
+    yield from map(node_in_zone, range(1, count))
+    for number in range(count * 9 // 2):
+        yield pod(number, {"app": f"app-{number % 10}"}, nodes=count)
+    for number in range(10):
+        new = service(number, selector={"app": f"app-{number}"})
+        new["metadata"]["annotations"] = {"service.kubernetes.io/topology-mode": "Auto"}
+        yield new
 
 
 def many_ports(count: int) -> Iterator[Json]:
@@ -149,6 +164,7 @@ class Shape:
     objects: Callable[[int], Iterator[Json]]
     programs: list[str]
     has_growing_object: bool = False
+    has_joining_nodes: bool = False
 
 
 ENDPOINTS = ["lab", "run, endpoints", "run --page", "proxy", SHARED_LAYOUT, "check", "check -f", "explain", "simulate", "diff"]
@@ -156,6 +172,7 @@ ALLOCATION = ["lab", "run, allocation and ledger", "webhook", "ranges"]
 SHAPES = {
     "services": Shape("dual-stack Services in one namespace", 300, overlapping, [*ENDPOINTS, *ALLOCATION, "verify"]),
     "pods": Shape("pods of two Services", 600, many_pods, [*ENDPOINTS, "probe --dry-run"], has_growing_object=True),
+    "nodes": Shape("Nodes under Services with `topology-mode: Auto`", 200, hinted, ["run, endpoints"], has_joining_nodes=True),
     "ports": Shape("ports in each of ten Services", 100, many_ports, [*ENDPOINTS, "webhook"], has_growing_object=True),
     "cidrs": Shape("ServiceCIDRs and Services", 200, service_cidrs, [*ALLOCATION, "check"]),
     "pools": Shape("pools of each kind and Services", 100, pools, [*ALLOCATION, "run, load balancer", "announce", "check"]),
@@ -235,7 +252,7 @@ def measure_daemons(binary: str, shape: Shape, objects: list[Json], stack: conte
                  f"{NODE_PORTS} --secure-port={LAB_PORT} --token={TOKEN} --kubeconfig-out=kubeconfig")  # fmt: skip
     wait_for("the lab", lambda: Path("kubeconfig").exists() and listens(LAB_PORT))
     subprocess.run([binary, "install-crds", "--load-balancer"], check=True, stdout=subprocess.DEVNULL)
-    if not shape.has_growing_object:
+    if not (shape.has_growing_object or shape.has_joining_nodes):
         start_daemons()
     before = await_idle(pids)
 
@@ -256,6 +273,13 @@ def measure_daemons(binary: str, shape: Shape, objects: list[Json], stack: conte
         for body in objects:
             if body["kind"] == "Service" and "webhook" in pids:
                 admit(webhook, body)
+    if shape.has_joining_nodes:
+        start_daemons()
+        before, lab = await_idle(pids), Server(LAB_PORT)
+        nodes = sum(body["kind"] == "Node" for body in objects)
+        for body in map(node_in_zone, range(nodes, nodes + nodes // 10)):
+            lab.send("POST", collection(body), body)
+            time.sleep(0.1)
     if "run, health checks" in pids:
         opened = connections_opened()
         time.sleep(HEALTH_SECONDS)
@@ -280,7 +304,7 @@ def measure(binary: str, shape: Shape, count: int) -> dict[str, float]:
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.ExitStack() as stack:
         os.environ.update(KUBECONFIG=f"{directory}/kubeconfig", HOME=directory)
         subprocess.run(["nft", "flush", "ruleset"], check=True)
-        objects = [node("node-0"), *shape.objects(count)]
+        objects = [node_in_zone(0), *shape.objects(count)]
         Path("manifests.json").write_text("\n".join(map(json.dumps, objects)))
         if "logs --outages" in shape.programs:
             write_log(count)

@@ -33,7 +33,7 @@ spec:
         - --secure-port=10270
         # Lets Prometheus reach the port, which is otherwise open only on the loopback address; see docs/metrics.md.
         # - --bind-address=0.0.0.0
-        # Keeps Services up while kubelets are cut off. Read about its harms in docs/endpoints.md first.
+        # Keeps Services up while kubelets are cut off. Read about its harms in docs/node-disruptions.md first.
         # - --keep-endpoints-during-node-disruption
         # Withdraws a dead Node's pods within seconds. The same page lists its harms, and the permission that it needs.
         # - --withdraw-unreachable-nodes
@@ -51,8 +51,6 @@ spec:
         requests:
           cpu: 50m
           memory: 70Mi
-        limits:
-          memory: 280Mi
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
