@@ -146,6 +146,12 @@ fn the_endpoints_guide() {
 }
 
 #[test]
+#[ignore = "needs root, kubectl, helm and curl"]
+fn the_guide_to_node_disruptions() {
+    Terminal::open().follow(&guide::page("node-disruptions.md"));
+}
+
+#[test]
 #[ignore = "needs root, kubectl, helm, curl, nft and conntrack"]
 fn the_network_guide() {
     Terminal::open().follow(&guide::page("network.md"));
