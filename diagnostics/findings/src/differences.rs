@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use service_client::keys;
+use service_api::keys;
 
 const NO_NODE: &str = "C1: Pod has an IP but no Node";
 const UNKNOWN_NODE: &str = "C2: Pod's Node does not exist";

@@ -13,7 +13,7 @@ use kube::{Resource, api::ObjectMeta};
 use serde::Deserialize;
 use serde_json::json;
 use service_api::crds::{LoadBalancerPool, NodePort, NodePortRange, ServicePool, metallb::IPAddressPool};
-use service_client::keys::LAST_APPLIED;
+use service_api::keys::LAST_APPLIED;
 use service_client::objects::{IdentityWire, Lenient, ObjectKind, Watched};
 use service_client::watch::cache::{Cache, ObjectName};
 use service_client::watch::stream::WatchEvent;

@@ -16,7 +16,7 @@ use kube::{
 };
 use serde::Deserialize;
 use service_allocators::NodePortRange;
-use service_client::keys::SERVICE_NAME;
+use service_api::keys::SERVICE_NAME;
 use service_findings::overview::Overview;
 use tokio::task::{JoinError, spawn_blocking};
 

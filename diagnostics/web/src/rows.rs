@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION, condition, ingress};
 use service_allocators::prefix::ServicePrefix;
 use service_api::crds::NodePortRange;
+use service_api::keys::{SERVICE_NAME, ZONE};
 use service_api::service::{cluster_ips, ports, spec_of};
-use service_client::keys::{SERVICE_NAME, ZONE};
 
 /// What an endpoint's conditions mean for traffic, from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

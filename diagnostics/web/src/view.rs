@@ -3,7 +3,7 @@
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
-use service_client::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
+use service_api::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
 
 use crate::redact;
 use crate::rows::{Condition, target, without_empty};

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use service_allocation::servicecidr::addresses::service_address;
 use service_allocation::servicecidr::plan::{GRACE, Hold, Range, hold};
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{IpAddressWire, MetaWire, Pair, Pairs};
 
 #[test]

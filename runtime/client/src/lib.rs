@@ -56,7 +56,6 @@ pub mod bounded;
 pub mod cause;
 pub mod connect;
 pub mod error;
-pub use service_api::keys;
 pub mod leadership;
 pub mod metrics;
 pub mod objects;

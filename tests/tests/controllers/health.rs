@@ -10,7 +10,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use serde_json::{Value, json};
-use service_client::keys;
+use service_api::keys;
 use service_endpoints::health::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
 use service_tests::eventually::eventually;
 use service_tests::require;

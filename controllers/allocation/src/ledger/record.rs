@@ -8,8 +8,8 @@ use service_allocators::ServiceKey;
 use service_allocators::pools::{Seconds, Value};
 use service_api::crds::nodeport::{NodePortSpec, PortParent, port_of};
 use service_api::crds::{self};
+use service_api::keys;
 pub use service_api::keys::SERVICE_UID;
-use service_client::keys;
 use service_client::text::Uid;
 use service_controller::report::trigger::Event;
 

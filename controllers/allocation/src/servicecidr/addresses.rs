@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::IpAddressWire;
 use service_client::objects::metadata::label;
 use service_client::text::Text;

@@ -6,7 +6,7 @@ use kube::Resource;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::metadata::{Seconds, rfc3339};
 use service_client::objects::{IdentityWire, ObjectKind, stored};
 use service_client::text::Text;

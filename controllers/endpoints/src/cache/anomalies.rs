@@ -1,6 +1,6 @@
 //! Counts anomalies on demand. An anomaly is a selected pod that is not an endpoint, or a Service whose slices and Endpoints disagree.
 
-use service_client::keys;
+use service_api::keys;
 
 use super::verdict::{EndpointRules, LeftOut};
 use super::{Index, Namespace};

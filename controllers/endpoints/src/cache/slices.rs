@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{MetaWire, SliceWire};
 use service_client::text::Text;
 

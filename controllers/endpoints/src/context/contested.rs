@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use service_api::keys::USER_AGENT;
 use service_client::error::single_line;
-use service_client::keys::USER_AGENT;
 use service_client::objects::{ObjectKind, list};
 use service_controller::controller::ControllerId;
 use service_controller::reconcile::Attempt;

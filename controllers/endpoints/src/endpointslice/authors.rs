@@ -4,7 +4,7 @@
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::list;
 
 /// The field managers of upstream's EndpointSlice controller and of ours.

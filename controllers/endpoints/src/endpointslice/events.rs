@@ -101,7 +101,7 @@ impl ServiceEvents {
         let message = format!(
             "trafficDistribution {requested} has no effect: proxies ignore all hints because {count} of {ready} ready endpoints \
              have no zone (for example Pod {pod} on Node {node}); label the Node with {}",
-            service_client::keys::ZONE
+            service_api::keys::ZONE
         );
         Some(service.warning("TrafficDistributionIncomplete", message))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde::Deserialize;
 use serde_json::Value;
-use service_client::keys;
+use service_api::keys;
 
 /// The annotation's key.
 pub const HEALTH_CHECK: &str = "service-control-plane.io/health-check";

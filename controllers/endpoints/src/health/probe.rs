@@ -7,7 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use http::uri::Authority;
-use service_client::keys::USER_AGENT;
+use service_api::keys::USER_AGENT;
 use service_tls::unverified::{self, Connection};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-use service_client::keys;
+use service_api::keys;
 use service_client::text::Text;
 use service_client::watch::cache::ObjectName;
 use service_controller::controller::ControllerId;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use service_client::keys;
+use service_api::keys;
 use service_client::text::{Address, Text};
 use service_controller::report::format::{EndpointState, print_transition};
 use service_controller::report::reason::{NOT_READY, Reason};

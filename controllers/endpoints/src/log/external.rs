@@ -1,7 +1,7 @@
 //! Tracks which Services have a ready endpoint in a slice of another manager, such as a hand-written slice. The cache omits those slices.
 
 use foldhash::HashMap;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::SliceWire;
 use service_client::text::Text;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use service_client::keys::{MANAGED_BY, MIRROR_MANAGER};
+use service_api::keys::{MANAGED_BY, MIRROR_MANAGER};
 use service_controller::report::format::{ServiceState, Verdict};
 
 use crate::cache::Index;

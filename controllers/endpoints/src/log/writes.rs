@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use service_client::keys;
+use service_api::keys;
 use service_client::text::Address;
 use service_controller::controller::{ControllerId, Key};
 use service_controller::line_of;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt};
-use service_client::keys;
+use service_api::keys;
 use service_client::text::{Address, Labels, Text, Uid};
 
 use crate::cache::endpoints::EndpointsObject;

@@ -3,7 +3,7 @@
 //! Their pods may really be dead, so the Service must not look healthy: it gets its own verdict in the log, a warning Event and a place in a gauge.
 
 use foldhash::HashSet;
-use service_client::keys::KEEP_ENDPOINTS;
+use service_api::keys::KEEP_ENDPOINTS;
 use service_controller::controller::Key;
 use service_controller::reconcile::Attempt;
 

@@ -2,7 +2,7 @@
 
 use std::str::ParseBoolError;
 
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::ServiceWire;
 use service_client::objects::metadata::Seconds;
 use service_client::text::{Address, Labels, Text, Uid};

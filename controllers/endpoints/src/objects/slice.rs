@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
 use service_api::address::Family;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::metadata::label;
 use service_client::objects::{MetaWire, OwnerWire, SliceWire};
 use service_client::text::{Address, Labels, Text, Uid};

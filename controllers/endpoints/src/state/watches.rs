@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use service_client::keys::OVER_CAPACITY;
+use service_api::keys::OVER_CAPACITY;
 use service_client::objects::{
     EndpointsWire, IdentityWire, Lenient, NodeWire, ObjectKind, PodDetails, PodWire, Read, ServiceWire,
     SliceWire, Watched,

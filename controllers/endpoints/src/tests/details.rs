@@ -1,7 +1,7 @@
 //! Tests that details of hints and of the annotation `last-change-trigger-time` match Kubernetes v1.36. The test cases that were recorded
 //! from Kubernetes' controllers do not cover these details.
 
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{HintsWire, IpWire, NamedWire, Pair, Pairs, SliceWire};
 
 use super::objects::{only_slice, set_ready_condition, touch, trigger_times};

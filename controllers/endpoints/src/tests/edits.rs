@@ -1,7 +1,7 @@
 //! Tests how the controllers react to edits by other clients. `Sim::settle` runs the controllers and returns the number of writes.
 
 use rstest::rstest;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{EndpointWire, Pair, Pairs, RefWire, SliceWire};
 use service_controller::controller::{ControllerId, Key};
 

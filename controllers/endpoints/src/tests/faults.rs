@@ -1,8 +1,8 @@
 //! Tests that the slices converge to the correct state, without duplicates, even if writes and watches fail.
 
 use proptest::prelude::*;
+use service_api::keys;
 use service_client::api::Verb;
-use service_client::keys;
 use service_client::objects::{MetaWire, Pair, Pairs};
 use service_controller::controller::{ControllerId, Key};
 

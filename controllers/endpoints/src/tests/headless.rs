@@ -1,7 +1,7 @@
 //! The label `service.kubernetes.io/headless`, which makes proxies ignore a slice.
 
 use rstest::rstest;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{MetaWire, Pair};
 
 use super::objects::{only_slice, touch};

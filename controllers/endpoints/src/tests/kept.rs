@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use rstest::rstest;
 use serde_json::{Value, json};
+use service_api::keys;
 use service_client::api::Verb;
-use service_client::keys;
 use service_client::objects::{EndpointConditionsWire, Pair, ServiceWire};
 use service_controller::reconcile::pacing::Urgency;
 

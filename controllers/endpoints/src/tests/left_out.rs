@@ -1,7 +1,7 @@
 //! Pods that have an address but are not endpoints, and the Events that report why.
 
 use rstest::rstest;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{Pair, PodWire};
 
 use super::objects::{only_slice, relist_services, touch};

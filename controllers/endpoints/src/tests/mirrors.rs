@@ -1,6 +1,6 @@
 //! Tests the mirroring controller. It copies a user's Endpoints object into EndpointSlices, which are called the mirror.
 
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{AddressWire, Pair, RefWire};
 use service_controller::controller::{ControllerId, Key};
 use service_controller::reconcile::pacing::Urgency;

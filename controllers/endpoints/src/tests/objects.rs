@@ -1,6 +1,6 @@
 //! Objects that several tests use, and helpers that inspect the stored results.
 
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{
     AddressWire, EndpointsWire, IpWire, MetaWire, ObjectKind, Pair, Pairs, PodWire, ServiceWire, SliceWire,
     SubsetPortWire, SubsetWire,

@@ -5,7 +5,7 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{EndpointsWire, MetaWire, Pair, SliceWire};
 
 use super::objects::{endpoints, only_slice, service_without_selector, sim_with_two_pods, touch};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{
     EndpointConditionsWire, EndpointWire, MetaWire, OwnerWire, Pair, Pairs, PortWire, RefWire, SliceWire,
 };

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{EndpointWire, Pair, Pairs, PodWire, ResourceWire, SliceWire};
 
 use super::server::{Sim, named_port, node, pod, service, with_ports};

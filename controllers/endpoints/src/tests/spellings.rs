@@ -1,6 +1,6 @@
 //! The text form of addresses, and the order in which excess addresses are truncated.
 
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{AddressWire, Pair};
 
 use super::objects::{annotation, endpoints, service_without_selector, set_ready_condition, touch, with_ip};

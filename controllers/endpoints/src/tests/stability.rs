@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rstest::rstest;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{EndpointsWire, IntOrText, Pair, Pairs, ServiceWire, SliceWire};
 use service_controller::controller::{ControllerId, Key};
 

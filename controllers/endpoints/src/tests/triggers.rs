@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::metadata::rfc3339;
 use service_client::objects::{EndpointsWire, IpWire, MetaWire, Pair, Pairs, PodWire, Time};
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use kube::Client;
-use service_client::keys::{MANAGED_BY, SERVICE_NAME, SLICE_MANAGER};
+use service_api::keys::{MANAGED_BY, SERVICE_NAME, SLICE_MANAGER};
 use service_findings::explain::{Kind, Snapshot, Subject, pools, range};
 use service_findings::input::{Input, Object};
 

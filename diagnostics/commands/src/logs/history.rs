@@ -223,7 +223,7 @@ pub(super) fn is_about_slices(line: &Line) -> bool {
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
-    use service_client::keys::{MANAGED_BY, SLICE_MANAGER};
+    use service_api::keys::{MANAGED_BY, SLICE_MANAGER};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Event, Namespace};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
-use service_client::keys::SERVICE_NAME;
+use service_api::keys::SERVICE_NAME;
 use service_findings::explain::Kind;
 use service_findings::probe::Objects;
 

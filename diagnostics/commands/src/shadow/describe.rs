@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use http::Method;
 use serde_json::Value;
-use service_client::keys;
+use service_api::keys;
 
 use super::write::Withheld;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::input::Query;
 use http::Method;
 use serde_json::{Value as Json, json};
-use service_client::keys::ZONE;
+use service_api::keys::ZONE;
 use service_findings::probe::{Task, Template};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, PodCondition};
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::SliceWire;
 use service_client::objects::metadata::label;
 use service_endpoints::objects::NamedPort;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use service_endpoints::cache::topology::{Topology, minimum};
-use service_endpoints::endpointslice::plan::hints::{self, HintOutcome};
+use service_endpoints::endpointslice::plan::hints::HintOutcome;
 use service_endpoints::objects::{AddressType, Hinting, Service, Traffic};
 
 use super::planned::Planned;

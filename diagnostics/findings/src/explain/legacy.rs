@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use foldhash::HashSet;
-use service_client::keys::HEADLESS;
+use service_api::keys::HEADLESS;
 use service_client::text::Text;
 use service_endpoints::cache::endpoints::EndpointsObject;
 use service_endpoints::endpoints::plan::{self as endpoints_plan, CAPACITY, Desired};
@@ -106,7 +106,7 @@ fn describe_generated(
         let _ = write!(
             summary.message,
             "; truncated to {CAPACITY} (annotation {}), while the EndpointSlices are complete",
-            service_client::keys::OVER_CAPACITY
+            service_api::keys::OVER_CAPACITY
         );
     }
     if service.families.len() > 1 {

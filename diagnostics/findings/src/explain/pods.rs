@@ -5,8 +5,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use foldhash::HashSet;
+use service_api::keys;
 use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
-use service_client::keys;
 use service_client::objects::metadata::rfc3339;
 use service_endpoints::cache::Index;
 use service_endpoints::endpoints::plan::Desired;

@@ -1,7 +1,7 @@
 //! Assembles the explanation of a Service from its parts.
 
+use service_api::keys;
 use service_api::labels::Selector;
-use service_client::keys;
 use service_endpoints::objects::{Hinting, Service, Slice, SliceManager};
 
 use super::code::is_ignored;

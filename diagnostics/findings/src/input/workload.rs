@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::{Error, Value, json};
+use service_api::keys;
 use service_api::labels::Selector;
-use service_client::keys;
 use service_client::objects::PodSpecWire;
 use service_client::text::{Labels, Text};
 use service_endpoints::objects::NamedPort;

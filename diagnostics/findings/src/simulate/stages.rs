@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::NodeWire;
 use service_client::text::Text;
 

@@ -34,7 +34,7 @@ mod views;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt as _;
-use service_client::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
+use service_api::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
 use service_controller::report::format::MORE_ENDPOINTS;
 
 pub use self::all_services::{Coverage, OutageLog, ServiceOutage};

@@ -10,10 +10,10 @@ use tokio::time::timeout;
 
 use crate::api::{RequestError, WatchError};
 use crate::error::{single_line, with_causes};
-use crate::keys;
 use crate::objects::{IdentityWire, partial};
 use crate::protobuf::{ContentType, Envelope};
 use crate::status::{request_error, retry_after, wait_after_server_error};
+use service_api::keys;
 
 pub(super) const JSON: &str = "application/json";
 /// Limit for one page of a list. kube-apiserver has the same limit.

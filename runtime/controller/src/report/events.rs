@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::json;
+use service_api::keys;
 use service_client::api::{RequestError, Verb, Write};
 use service_client::cause::Cause;
-use service_client::keys;
 use service_client::objects::ObjectKind;
 use service_client::text::Text;
 use tokio::sync::mpsc;

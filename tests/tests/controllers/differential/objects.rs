@@ -1,7 +1,7 @@
 //! Sends the edits of a sequence to one API server.
 
 use serde_json::{Value, json};
-use service_client::keys::{ENDPOINTS_MANAGED_BY, ENDPOINTS_MANAGER, MANAGED_BY, SKIP_MIRROR};
+use service_api::keys::{ENDPOINTS_MANAGED_BY, ENDPOINTS_MANAGER, MANAGED_BY, SKIP_MIRROR};
 use service_tests::servers::api_server::ApiServer;
 use service_tests::servers::http::Client;
 

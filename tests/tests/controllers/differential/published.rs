@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use service_client::keys::{MANAGED_BY, SLICE_MANAGER};
+use service_api::keys::{MANAGED_BY, SLICE_MANAGER};
 use service_tests::servers::api_server::ApiServer;
 
 use crate::faults::{ALL_ENDPOINTS, ALL_SLICES};

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use service_client::keys::{SERVICE_NAME, TOPOLOGY_MODE, ZONE};
+use service_api::keys::{SERVICE_NAME, TOPOLOGY_MODE, ZONE};
 use service_tests::eventually::eventually;
 use service_tests::faults::seeds::seeds_in;
 use service_tests::servers::api_server::ApiServer;

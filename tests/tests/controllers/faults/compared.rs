@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rstest::rstest;
 use serde_json::json;
-use service_client::keys::{ENDPOINTS_MANAGED_BY, ENDPOINTS_MANAGER};
+use service_api::keys::{ENDPOINTS_MANAGED_BY, ENDPOINTS_MANAGER};
 use service_tests::servers::lab::service;
 
 use super::{Namespace, server, until_published, watch_slices_and_endpoints};

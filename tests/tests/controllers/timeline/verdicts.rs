@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_client::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
+use service_api::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
 use service_controller::report::format::SLICES_CHANGED;
 use service_findings::explain::report::Severity;
 use service_findings::explain::{self, Kind, Settings, Subject};

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use foldhash::HashSet;
-use service_client::keys;
+use service_api::keys;
 use service_client::text::{Text, Uid};
 
 use super::SlicePlan;

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
-use service_client::keys;
+use service_api::keys;
 use service_client::text::Text;
 
 use super::SlicePlan;

@@ -4,7 +4,7 @@
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_client::keys;
+use service_api::keys;
 
 use super::*;
 use crate::health::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};

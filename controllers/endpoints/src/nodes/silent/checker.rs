@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
-use service_client::keys::{NODE_ANSWERS, NODE_SILENT};
+use service_api::keys::{NODE_ANSWERS, NODE_SILENT};
 use service_client::objects::NodeLeaseSpec;
 use service_client::text::Text;
 use service_controller::controller::ControllerId;

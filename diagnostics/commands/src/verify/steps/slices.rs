@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
 use service_allocators::Family;
-use service_client::keys::{HEADLESS, PROXY_NAME, SERVICE_NAME, ZONE};
+use service_api::keys::{HEADLESS, PROXY_NAME, SERVICE_NAME, ZONE};
 use service_controller::controller::ControllerId;
 
 use crate::verify::api::{NAMESPACES, items, name_of, text};

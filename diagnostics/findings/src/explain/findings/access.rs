@@ -2,8 +2,8 @@
 
 use foldhash::HashMap;
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION, condition};
+use service_api::keys::PROXY_NAME;
 use service_api::keys::SCHEDULER;
-use service_client::keys::PROXY_NAME;
 use service_client::objects::IntOrText;
 
 use super::Case;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use service_allocators::pools::Value;
-use service_client::keys;
+use service_api::keys;
 use service_endpoints::endpointslice::plan::unmirrored_pods;
 use service_endpoints::objects::subsets::Subset;
 use service_endpoints::objects::{Hinting, Port, SliceManager, TargetPort};

@@ -2,8 +2,8 @@
 //!
 //! Proxies ignore every slice with that label, no matter who wrote the slice. This module calls such slices "labeled".
 
+use service_api::keys::HEADLESS;
 use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
-use service_client::keys::HEADLESS;
 use service_endpoints::mirroring::plan::is_mirrored;
 use service_endpoints::objects::SliceManager;
 

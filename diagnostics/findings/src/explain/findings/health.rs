@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use service_client::keys;
+use service_api::keys;
 use service_controller::report::events::REPEAT_WARNINGS;
 use service_endpoints::health::annotation::{HEALTH_CHECK, HealthCheck};
 use service_endpoints::health::{Rejection, rejection};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::metadata::label;
 use service_client::objects::{EndpointsWire, MetaWire, SliceWire, stored};
 use service_endpoints::health::annotation::HEALTH_CHECK;

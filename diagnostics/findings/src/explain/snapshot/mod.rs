@@ -22,9 +22,9 @@ use service_allocators::missing_values;
 use service_allocators::pools::Value;
 use service_api::crds::nodeport::port_of;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
+use service_api::keys;
 use service_api::labels::Selector;
 use service_api::service::{cluster_ips, fill_cluster_ips, ports, spec_of};
-use service_client::keys;
 use service_client::objects::metadata::label;
 use service_client::objects::{
     AddressWire, EndpointsWire, IpAddressWire, MetaWire, ServiceWire, SliceWire, SubsetWire, partial,

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use memchr::memmem::Finder;
 use serde::Deserialize;
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::{
     ContainerPortWire, MetaWire, NodeWire, Pair, Pairs, PodSpecWire, PodWire, partial,
 };

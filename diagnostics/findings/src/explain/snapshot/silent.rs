@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::jiff::Timestamp;
-use service_client::keys::{NODE_ANSWERS, NODE_SILENT};
+use service_api::keys::{NODE_ANSWERS, NODE_SILENT};
 
 use super::Snapshot;
 use crate::explain::report::EventSummary;

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
 use service_allocators::admission::{Admitted, Refusal};
 use service_allocators::pools::{self, UnmetRequirement};
-use service_client::keys;
+use service_api::keys;
 use service_client::objects::metadata::label;
 use service_client::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
 use service_client::text::{Labels, Text};

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
 use serde_json::Value;
 use service_allocators::pools;
-use service_client::keys;
+use service_api::keys;
 
 use super::file::{File, environment_in};
 use crate::explain::pools::PoolObjects;
