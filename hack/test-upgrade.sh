@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Upgrades a real cluster (hack/cluster) from an earlier commit to the working tree and rolls it back, under traffic.
+# Upgrades a real cluster (hack/cluster) from the previous release to the working tree and rolls it back, under traffic.
 # Fails if a request fails, if the webhook misses a Service, or if a pool, range, allocation or slice is lost or recreated.
 # It follows "Before you upgrade" in the changelog. Helm must first reject each upgrade that omits one of those steps.
 #
@@ -7,7 +7,7 @@
 #   hack/test-upgrade.sh --helm [COMMIT]             with the chart and all of its components
 #   hack/test-upgrade.sh --helm-defaults [COMMIT]    with the chart's default values and kube-proxy, and again with --reuse-values
 #
-# COMMIT defaults to the last release, and must be that of a release from 0.4.0 to 0.10.0.
+# COMMIT must be that of the previous release, which is the default. An upgrade from an earlier one is not supported.
 # SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries, and RESULTS the directory for logs.
 # shellcheck disable=SC1091,SC2154 # The variables come from scenario.sh.
 set -euo pipefail
@@ -48,6 +48,7 @@ verify() {
     roll_web "$1"
     retry web_is_settled
     retry webhooks_run "$2"
+    expect_failing_closed
     snapshot >"$results/$1.jsonl"
     lost=$(comm -23 "$results/${previous:-$1}.jsonl" "$results/$1.jsonl")
     [ -z "$lost" ] || die "$1: these objects were changed or deleted: $lost"
@@ -93,14 +94,11 @@ webhooks_run() {
     [ "$(kubectl -n kube-system get pods -l app=service-webhook -o json | jq -r '.items[].spec.containers[0].image' | sort -u)" = "service-controller-manager:$1" ]
 }
 
-# The changelog's step before the webhook starts to fail closed.
-verify_webhook() { cluster run "$SCM_OLD_BINARY" verify --steps webhook; }
-
-expect_failure_policy() {
+expect_failing_closed() {
     local policies
     policies=$(kubectl get mutatingwebhookconfiguration,validatingwebhookconfiguration service-control-plane \
         -o 'jsonpath={.items[*].webhooks[0].failurePolicy}')
-    [ "$policies" = "$1 $1" ] || die "expected the failure policy $1, found: $policies"
+    [ "$policies" = "Fail Fail" ] || die "expected the webhook to fail closed, found: $policies"
 }
 
 with_kustomize() {
@@ -108,14 +106,11 @@ with_kustomize() {
     start_workload
     verify installed old
 
-    verify_webhook
     deploy manifests new proxy controllers ledger webhook
     verify upgraded new
-    expect_failure_policy Fail
 
     deploy "$work/old/manifests" old webhook ledger controllers proxy
     verify rolled-back old
-    expect_failure_policy Ignore
 }
 
 chart=charts/service-controller-manager
@@ -137,32 +132,26 @@ upgrade_stops() {
     echo "stopped without a change: $message"
 }
 
-# upgrade_and_roll_back STAGE FLAG...: starts from the default values, with which the webhook fails open.
+# upgrade_and_roll_back STAGE FLAG...
 upgrade_and_roll_back() {
     local stage=$1
     shift
-    verify_webhook
     helm upgrade test $chart --set image.tag=new "$@"
     verify "$stage-upgraded" new
-    expect_failure_policy Fail
 
     helm rollback test 1 --no-hooks
     verify "$stage-rolled-back" old
-    expect_failure_policy Ignore
 }
 
 with_helm_defaults() {
+    local required=controllers.enabled=true,webhook.enabled=true
     cluster kube-proxy iptables
-    helm install test "$work/old/$chart" --set image.tag=old
+    helm install test "$work/old/$chart" --set image.tag=old,$required
     start_workload
     verify installed old
 
-    upgrade_stops "controllers.enabled is required"
-    upgrade_stops "webhook.enabled is required" --set controllers.enabled=true
-    upgrade_and_roll_back defaults --set controllers.enabled=true,webhook.enabled=true
-
-    upgrade_stops "--reuse-values has kept webhook.strict=false" --reuse-values
-    upgrade_and_roll_back reused --reuse-values --set webhook.strict=true
+    upgrade_and_roll_back defaults --set $required
+    upgrade_and_roll_back reused --reuse-values
 }
 
 dead_endpoint_is_unready() { [ "$(kubectl get endpointslice checked -o 'jsonpath={.endpoints[1].conditions.ready}')" = false ]; }

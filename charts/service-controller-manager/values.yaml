@@ -48,7 +48,7 @@ controllers:
   withdrawUnreachableNodes: false
   replicas: 2
   networkPolicy: false
-  # resources: {requests: {cpu: 50m, memory: 70Mi}, limits: {memory: 280Mi}}
+  # resources: {requests: {cpu: 50m, memory: 70Mi}}
 
 # Records and audits cluster IPs and node ports.
 ledger:
@@ -65,8 +65,6 @@ webhook:
   strict: true
   # The Services of these namespaces follow the rules while the webhook is up, and miss their pools instead of failing while it is down.
   exemptNamespaces: []
-  # `helm upgrade --reuse-values` from a release before 0.11.0 lacks this, and then accepts `strict: false` only if you set this too.
-  strictByDefault: true
   # The API server must be able to reach this port of the pods.
   # port: 9443
   # resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}

@@ -6,7 +6,7 @@ files to render in place of the folder's resources, extraFiles, and edit: the na
 {{- define "scm.component" -}}
 {{- $kustomization := include "scm.read" (dict "root" .root "paths" (list (print .folder "kustomization.yaml"))) | fromYamlArray | first -}}
 {{- $paths := list -}}
-{{- $installsCrds := ne (toString .root.Values.installCRDs) "false" -}}
+{{- $installsCrds := .root.Values.installCRDs -}}
 {{- range concat (.files | default $kustomization.resources) (.extraFiles | default list) -}}
   {{- if and (ne . "own-namespace.yaml") (or $installsCrds (ne . "rbac-crds.yaml")) }}{{ $paths = append $paths (print $.folder .) }}{{ end -}}
 {{- end -}}

@@ -1,6 +1,6 @@
 {{/*
-The namespace of all objects. Helm's fallback, "default", means kube-system. Chart 0.1.0 used kube-system whatever the
-release's namespace, so an upgrade leaves the objects there if it finds them.
+The namespace of all objects. Helm's fallback, "default", means kube-system. If the release has its objects in
+kube-system, an upgrade leaves them there, even if it omits namespaceOverride.
 */}}
 {{- define "scm.namespace" -}}
 {{- $namespace := eq .Release.Namespace "default" | ternary "kube-system" .Release.Namespace -}}

@@ -9,7 +9,7 @@ Where the proxy's settings come from, as YAML:
 {{- $namespace := include "scm.namespace" . -}}
 {{- $flags := join " " $values.extraArgs -}}
 {{- $installed := lookup "apps/v1" "DaemonSet" $namespace "service-node-proxy" -}}
-{{- $source := dict "configMap" (dig "configMap" "auto" $values) "cidrs" (join "," $values.clusterCIDRs) -}}
+{{- $source := dict "configMap" $values.configMap "cidrs" (join "," $values.clusterCIDRs) -}}
 
 {{- if eq $source.configMap "auto" -}}
   {{- $_ := set $source "configMap" "" -}}
@@ -35,7 +35,7 @@ Where the proxy's settings come from, as YAML:
     {{- $errors = append $errors "proxy.apiServer.host is required, because kube-proxy's ConfigMap was not found. Set it to the address in `kubectl -n default get endpointslice kubernetes`. With `helm template`, which cannot read the cluster, set proxy.configMap=kube-proxy instead." -}}
   {{- end -}}
   {{- if not $hasRanges -}}
-    {{- $errors = append $errors "proxy.clusterCIDRs is required, because the proxy does not use kube-proxy's ConfigMap. Set it to the cluster's pod ranges, one for each IP family. Before 0.11.0, the chart assumed 10.244.0.0/16." -}}
+    {{- $errors = append $errors "proxy.clusterCIDRs is required, because the proxy does not use kube-proxy's ConfigMap. Set it to the cluster's pod ranges, one for each IP family." -}}
   {{- end -}}
   {{- if not $hasMode -}}
     {{- $errors = append $errors "proxy.mode is required, because the proxy does not use kube-proxy's ConfigMap. Set it to iptables, which is kube-proxy's default and serves node ports on all addresses, or to nftables or ipvs. Releases before 0.12.0 used nftables, which serves them only on each Node's primary addresses and opens nothing in a firewall." -}}
@@ -80,12 +80,12 @@ Where the proxy's settings come from, as YAML:
     {{- $port := dict "name" "KUBERNETES_SERVICE_PORT" "value" (toString .values.apiServer.port) -}}
     {{- $_ := set $main "env" (concat $main.env (list $host $port)) -}}
   {{- end -}}
-  {{- if dig "initSysctls" true .values -}}
+  {{- if .values.initSysctls -}}
     {{- /* The sysctls depend on the mode and the conntrack settings, so it gets the proxy's whole configuration. */ -}}
     {{- $init := omit (first $kubeadm.initContainers) "volumeMounts" -}}
     {{- $_ := mergeOverwrite $init (pick $main "image" "imagePullPolicy" "env" "volumeMounts") -}}
     {{- $_ = set $pod "initContainers" (list (set $init "args" (append $main.args "--init-only"))) -}}
   {{- end -}}
-  {{- if dig "preflight" true .values }}{{ include "scm.proxy.preflight" . }}{{ end -}}
+  {{- if .values.preflight }}{{ include "scm.proxy.preflight" . }}{{ end -}}
 {{- end -}}
 {{- end -}}

@@ -1,4 +1,4 @@
-{{- if (.Values.endpointHealth).enabled }}
+{{- if .Values.endpointHealth.enabled }}
 {{- $args := list (print "--health-check-cidrs=" (join "," .Values.endpointHealth.cidrs)) }}
 {{- include "scm.component" (dict "root" . "component" "endpoint-health" "folder" "endpoint-health/" "values" .Values.endpointHealth "args" $args) }}
 {{- end }}

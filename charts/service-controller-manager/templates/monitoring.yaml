@@ -2,7 +2,7 @@
 {{- $values := .Values.monitoring }}
 {{- $paths := list "monitoring/servicemonitor.yaml" "monitoring/alerts.yaml" }}
 {{- range list "ledger" "webhook" "proxy" "shadow" "loadBalancer" "endpointHealth" }}
-  {{- if (get $.Values . | default dict).enabled }}{{ $paths = append $paths (print (kebabcase .) "/monitoring.yaml") }}{{ end }}
+  {{- if (get $.Values .).enabled }}{{ $paths = append $paths (print (kebabcase .) "/monitoring.yaml") }}{{ end }}
 {{- end }}
 {{- $controllers := .Values.controllers }}
 {{- if $controllers.staticPod }}{{ $paths = append $paths "control-plane/monitoring.yaml" }}{{ end }}

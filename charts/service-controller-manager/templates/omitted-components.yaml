@@ -6,7 +6,7 @@ This rejects such an upgrade if the cluster depends on the component. An explici
 {{- /* Not empty if this release has the ServiceAccount .account, and the upgrade does not say whether .key is enabled. */ -}}
 {{- define "scm.isOmitted" -}}
 {{- $release := .root.Release -}}
-{{- if and $release.IsUpgrade (not (hasKey (get .root.Values .key | default dict) "enabled")) -}}
+{{- if and $release.IsUpgrade (not (hasKey (get .root.Values .key) "enabled")) -}}
   {{- $owner := lookup "v1" "ServiceAccount" (include "scm.namespace" .root) .account | dig "metadata" "annotations" dict -}}
   {{- if and (eq (get $owner "meta.helm.sh/release-name") $release.Name) (eq (get $owner "meta.helm.sh/release-namespace") $release.Namespace) -}}
     true

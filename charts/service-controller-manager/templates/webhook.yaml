@@ -1,9 +1,11 @@
 {{- define "scm.webhook.edit" -}}
-{{- $isStrict := ne (toString .values.strict) "false" -}}
-{{- if and $isStrict (eq .object.kind "Deployment") }}{{ include "scm.webhook.check" . }}{{ end -}}
+{{- if and .values.strict (eq .object.kind "Deployment") }}{{ include "scm.webhook.check" . }}{{ end -}}
 {{- if .object.webhooks -}}
   {{- $main := first .object.webhooks -}}
-  {{- with .values.exemptNamespaces -}}
+  {{- if not .values.strict -}}
+    {{- /* Every request waits out both timeouts if no replica can be reached. The last values of a pool can take 5 s to become free. */ -}}
+    {{- $_ := set (set $main "failurePolicy" "Ignore") "timeoutSeconds" (hasPrefix "Mutating" .object.kind | ternary 8 2) -}}
+  {{- else if .values.exemptNamespaces -}}
     {{- /* kube-apiserver gives a request 34 s, in which both stages and a reinvocation must be able to time out. */ -}}
     {{- $exempt := mergeOverwrite (deepCopy $main) (dict "name" "exempt.service-control-plane.io" "failurePolicy" "Ignore" "timeoutSeconds" 10) -}}
     {{- range $operator, $selector := dict "In" $exempt.namespaceSelector "NotIn" $main.namespaceSelector -}}
@@ -11,10 +13,6 @@
       {{- $_ := set $selector "matchExpressions" (append $selector.matchExpressions $requirement) -}}
     {{- end -}}
     {{- $_ := set $.object "webhooks" (append $.object.webhooks $exempt) -}}
-  {{- end -}}
-  {{- if not $isStrict -}}
-    {{- /* Every request waits out both timeouts if no replica can be reached. The last values of a pool can take 5 s to become free. */ -}}
-    {{- $_ := set (set $main "failurePolicy" "Ignore") "timeoutSeconds" (hasPrefix "Mutating" .object.kind | ternary 8 2) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -31,6 +29,8 @@ like a replica's. With --help, it checks its flags and exits. The account has no
   {{- /* The webhook's Service must not select this pod, and running replicas must not keep it off their nodes. */ -}}
   {{- $_ := mergeOverwrite $pod.metadata.labels (dict "app" $name "app.kubernetes.io/component" "webhook-check") -}}
   {{- $_ = unset ($pod.spec.affinity | default dict) "podAntiAffinity" -}}
+  {{- /* A service mesh's sidecar would contact its control plane, and could keep the Job from completing. */ -}}
+  {{- $_ = mergeOverwrite $pod.metadata (dict "labels" (dict "sidecar.istio.io/inject" "false") "annotations" (dict "linkerd.io/inject" "disabled")) -}}
   {{- $container := omit (first $pod.spec.containers) "ports" "readinessProbe" "livenessProbe" -}}
   {{- $_ = set $container "args" (append $container.args "--help") -}}
   {{- $changes := dict "containers" (list $container) "serviceAccountName" $name "automountServiceAccountToken" false "restartPolicy" "Never" -}}

@@ -12,7 +12,7 @@ pub(crate) const DISABLE_ALL: &str =
     "--set controllers.enabled=false,ledger.enabled=false,webhook.enabled=false";
 const ENABLE_ALL: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
     --set controllers.networkPolicy=true,webhook.strict=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
-const LAST_RELEASE: &str = "tests/fixtures/chart-0.1.0";
+const LAST_RELEASE: &str = "tests/fixtures/chart-0.11.0";
 const WITHOUT_CONFIG_MAP: &str =
     "proxy.apiServer.host=api,proxy.clusterCIDRs={10.9.0.0/16},proxy.mode=nftables";
 
@@ -70,18 +70,9 @@ fn has_flags(container: &Value, flags: &str) -> bool {
 #[case(".", "--set controllers.enabled=true")]
 #[case("ledger", "--set ledger.enabled=true")]
 #[case("webhook", "--set webhook.enabled=true")]
-#[case("webhook-strict", "--set webhook.enabled=true")]
 #[case("shadow", "--set shadow.enabled=true")]
 #[case("load-balancer", "--set loadBalancer.enabled=true")]
-#[case::reused_values(
-    "load-balancer",
-    "--set loadBalancer.enabled=true,loadBalancer.metallbNamespace=null,loadBalancer.controller=null,loadBalancer.announcer=null"
-)]
 #[case("endpoint-health", "--set endpointHealth.enabled=true")]
-#[case::reused_values(
-    "endpoint-health",
-    "--set endpointHealth.enabled=true,endpointHealth.cidrs=null,endpointHealth.replicas=null"
-)]
 #[case(
     "proxy",
     "--set proxy.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid \
@@ -149,26 +140,20 @@ fn a_values_file_installs_only_the_load_balancer() {
 }
 
 /// `helm upgrade --reuse-values` replaces the chart's defaults with the defaults of the installed release. The chart must therefore also
-/// render with the defaults of an older version.
+/// render with the defaults of the last release.
 #[rstest]
 #[ignore = "needs helm"]
 fn the_chart_renders_with_the_defaults_of_the_last_release(
-    #[values("", ",loadBalancer.enabled=true,endpointHealth.enabled=true")] extra_values: &str,
+    #[values("", ENABLE_ALL, "--set webhook.strict=false", "--set webhook.exemptNamespaces[0]=shop")]
+    flags: &str,
 ) {
-    let (copy, flags) =
-        (tempfile::tempdir().unwrap(), format!("--set monitoring.enabled=true{extra_values}"));
-    let render = format!(
-        "cp -RL {CHART}/. '{0}'; cp {LAST_RELEASE}/defaults.yaml '{0}/values.yaml'; helm template test '{0}' {flags}",
+    let copy = tempfile::tempdir().unwrap();
+    let yaml = sh(&format!(
+        "cp -RL {CHART}/. '{0}'; cp {LAST_RELEASE}/defaults.yaml '{0}/values.yaml'
+        helm template test '{0}' --set controllers.enabled=true,webhook.enabled=true {flags}",
         copy.path().display()
-    );
-    let error = sh(&render).unwrap_err();
-    assert!(error.contains("--reuse-values has kept webhook.strict=false"), "{error}");
-    for decision in
-        ["webhook.strict=true", "webhook.enabled=false", "webhook.strict=false,webhook.strictByDefault=true"]
-    {
-        let yaml = sh(&format!("{render},{decision}")).unwrap();
-        assert_eq!(objects(&yaml), template(&format!("{flags},{decision}")).unwrap());
-    }
+    ));
+    assert_eq!(objects(&yaml.unwrap()), template(flags).unwrap());
 }
 
 #[test]
@@ -252,7 +237,6 @@ fn the_config_map_value_renders_the_pod_of_the_proxy_kubeadm_folder() {
 )]
 #[case(&format!("{WITHOUT_CONFIG_MAP},proxy.mode=iptables"), "--proxy-mode=iptables")]
 #[case(&format!("{WITHOUT_CONFIG_MAP},proxy.extraArgs[0]=--conntrack-min=5"), "--conntrack-min=5")]
-#[case::reused_values(&format!("{WITHOUT_CONFIG_MAP},proxy.initSysctls=null,proxy.configMap=null"), "proxy")]
 #[ignore = "needs helm"]
 fn the_init_container_has_the_proxys_settings(#[case] values: &str, #[case] flag: &str) {
     let chart = normalized(template(&format!("--set 'proxy.enabled=true,{values}'")).unwrap());
@@ -264,14 +248,8 @@ fn the_init_container_has_the_proxys_settings(#[case] values: &str, #[case] flag
 #[test]
 #[ignore = "needs helm"]
 fn the_values_of_the_last_release_keep_their_meaning() {
-    let defaults = format!("-f {LAST_RELEASE}/defaults.yaml");
-    let with_proxy = format!("--set proxy.enabled=true,{WITHOUT_CONFIG_MAP}");
-    assert_eq!(
-        template_exactly(&format!("{defaults} {with_proxy}")).unwrap(),
-        template(&format!("{with_proxy},webhook.strict=false")).unwrap()
-    );
-
-    let values = format!("{defaults} -f {LAST_RELEASE}/values.yaml --set proxy.mode=nftables");
+    let values =
+        format!("-f {LAST_RELEASE}/defaults.yaml -f {LAST_RELEASE}/values.yaml --set proxy.mode=nftables");
     let chart = normalized(template(&values).unwrap());
     for (name, flags, replicas) in [
         ("Deployment/service-controller-manager", "--leader-elect=true", json!(2)),
@@ -354,8 +332,8 @@ fn assert_exempt(objects: &[Value], namespace: &str) {
 
 #[rstest]
 #[case("", "Fail", [20, 20])]
-#[case("--set webhook.strict=null", "Fail", [20, 20])]
 #[case("--set webhook.strict=false", "Ignore", [8, 2])]
+#[case("--set webhook.strict=false,webhook.exemptNamespaces[0]=shop", "Ignore", [8, 2])]
 #[ignore = "needs helm"]
 fn the_webhook_fails_closed_unless_it_is_told_not_to(
     #[case] flags: &str,
@@ -367,6 +345,7 @@ fn the_webhook_fails_closed_unless_it_is_told_not_to(
         let webhooks = &chart[&format!("{kind}WebhookConfiguration/service-control-plane")]["webhooks"];
         assert_eq!([&webhooks[0]["failurePolicy"], &webhooks[1]["failurePolicy"]], [policy, "Ignore"]);
         assert_eq!(webhooks[0]["timeoutSeconds"], timeout);
+        assert_eq!(webhooks[2], Value::Null);
     }
     assert_eq!(chart.contains_key(WEBHOOK_JOB), policy == "Fail");
 }
@@ -393,13 +372,15 @@ fn the_webhooks_check_runs_where_a_replica_would_and_contacts_nothing() {
         assert!(check.pointer(field).is_none() && replica.pointer(field).is_some(), "{field}");
     }
     assert_eq!(check["automountServiceAccountToken"], false);
-    let label = &chart[WEBHOOK_JOB]["spec"]["template"]["metadata"]["labels"]["app"];
-    assert_ne!(*label, chart["Service/service-webhook"]["spec"]["selector"]["app"]);
+    let metadata = &chart[WEBHOOK_JOB]["spec"]["template"]["metadata"];
+    assert_ne!(metadata["labels"]["app"], chart["Service/service-webhook"]["spec"]["selector"]["app"]);
+    assert_eq!(metadata["annotations"]["linkerd.io/inject"], "disabled");
 
     for (flag, succeeds) in [("--v=2", true), ("--absent", false), ("--shutdown-delay-duration=soon", false)]
     {
         let objects = template(&format!("--set webhook.extraArgs[0]={flag}")).unwrap();
         let job = objects.iter().find(|object| object["kind"] == "Job").unwrap();
+        assert_eq!(job["spec"]["template"]["metadata"]["labels"]["sidecar.istio.io/inject"], "false");
         let args: Vec<String> =
             serde_json::from_value(job["spec"]["template"]["spec"]["containers"][0]["args"].clone()).unwrap();
         let result = sh(&format!("{} {}", env!("CARGO_BIN_EXE_control-plane-under-test"), args.join(" ")));
@@ -461,7 +442,6 @@ fn a_kustomize_folder_can_be_installed_in_another_namespace(
         "ledger",
         "allocation",
         "webhook",
-        "webhook-strict",
         "shadow",
         "proxy",
         "monitoring",
@@ -532,8 +512,14 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[case("webhook.podLabels.team=network", WEBHOOK, "/spec/template/metadata/labels/team", json!("network"))]
 #[case("image.tag=20261226", WEBHOOK, "~/initContainers/0/image", json!("service-controller-manager:20261226"))]
 #[case(&format!("image.tag=v2,image.digest=sha256:{:064}", 0), PROXY, "~/containers/0/image", json!(format!("service-controller-manager:v2@sha256:{:064}", 0)))]
-#[case("controllers.resources.requests.memory=0.5Gi", CONTROLLERS, "~/containers/0/resources/limits/memory", json!("0.5Gi"))]
-#[case("controllers.resources.requests.memory=290M", CONTROLLERS, "~/containers/0/resources/limits/memory", json!("280Mi"))]
+#[case("webhook.resources.requests.memory=0.5Gi", WEBHOOK, "~/containers/0/resources/limits/memory", json!("0.5Gi"))]
+#[case("webhook.resources.requests.memory=260M", WEBHOOK, "~/containers/0/resources/limits/memory", json!("256Mi"))]
+#[case(
+    "controllers.resources.requests.memory=0.5Gi",
+    CONTROLLERS,
+    "~/containers/0/resources/limits",
+    Value::Null
+)]
 #[case("controllers.resources.limits.cpu=20m", CONTROLLERS, "~/containers/0/resources/requests/cpu", json!("20m"))]
 #[case("monitoring.labels.release=mine", "PrometheusRule/service-node-proxy", "/metadata/labels/release", json!("mine"))]
 #[case("monitoring.labels.release=mine", "ServiceMonitor/service-ledger", "/metadata/labels/release", json!("mine"))]
@@ -570,6 +556,14 @@ fn a_value_sets_the_expected_field(
 #[case("proxy.apiServer.host=https://example.com:6443", "host")]
 #[case("controllers.enabled=null", "enabled")]
 #[case("webhook.enable=true", "enable")]
+// A switch that is missing, as in the reused defaults of an older chart, must not count as false.
+#[case("installCRDs=null", "installCRDs")]
+#[case("webhook.strict=null", "strict")]
+#[case("proxy.configMap=null", "configMap")]
+#[case("proxy.initSysctls=null", "initSysctls")]
+#[case("proxy.preflight=null", "preflight")]
+#[case("loadBalancer.metallbNamespace=null", "metallbNamespace")]
+#[case("loadBalancer.announcer.keepConnections=null", "keepConnections")]
 #[case("webhook.exemptNamespaces={shop,Calico_System}", "exemptNamespaces/1")]
 #[case("webhook.exemptNamespaces={shop,}", "exemptNamespaces/1")]
 #[case("webhook.exemptNamespaces=shop", "exemptNamespaces")]

@@ -268,7 +268,7 @@ fn requires_values_it_cannot_look_up(shell: &Shell) {
     shell.assert_fails("upgrade netplane --set proxy.apiServer.host=api", "proxy.clusterCIDRs is required");
 }
 
-/// Upgrades an installation that looks like one of chart 0.1.0: it is in kube-system, and does not use kube-proxy's ConfigMap.
+/// Upgrades an installation that is in kube-system although its release is not, and that does not use kube-proxy's ConfigMap.
 fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
     let host = "--set proxy.apiServer.host=api";
     let values = format!("{host},proxy.clusterCIDRs={{10.9.0.0/16}}");
