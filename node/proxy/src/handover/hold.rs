@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Handover;
+use super::{Handover, SearchResult};
 use crate::migrate;
 
 /// How long a stopped kube-proxy counts as restarting. Its rules keep serving the node meanwhile.
@@ -14,6 +14,11 @@ impl Handover {
         if let Some(mode) = self.predecessor_mode() {
             self.failed_in_mode = has_failed.then_some(mode);
         }
+    }
+
+    /// Whether this search is the first that misses the kube-proxy for which the proxy waits.
+    pub(crate) fn loses_predecessor(&self, search_result: &SearchResult) -> bool {
+        search_result.found.is_none() && self.predecessor_mode().is_some()
     }
 
     /// Whether kube-proxy has stopped while a check failed.
@@ -36,7 +41,7 @@ impl Handover {
             "no proxy updates the node's rules, which are of mode nftables; this proxy changes nothing until it has a mode, so set --proxy-mode"
         } else if let Some(mode) = self.failed_in_mode
             && self.last_seen.elapsed() < RESTART_LIMIT
-            && migrate::has_kube_proxy_rules(&self.families, mode).await
+            && migrate::has_kube_proxy_rules(self.used_families(), mode).await
         {
             "kube-proxy has stopped while a takeover check failed, and may be restarting; this proxy takes over in two minutes, or once \
              kube-proxy's rules are gone"

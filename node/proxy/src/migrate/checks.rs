@@ -7,7 +7,11 @@ use service_api::address::Family;
 use service_netlink::{message::family_number, socket::SocketError};
 
 use super::{
-    firewall::has_legacy_chain, has_legacy_nat, input_firewall, ipvs::has_ipvs_interface, netlink,
+    firewall::read_legacy,
+    has_legacy_nat, input_firewall,
+    ipvs::has_ipvs_interface,
+    netlink,
+    plan::{Inventory, Jump},
     warnings::Replacement,
 };
 use crate::{
@@ -82,20 +86,24 @@ impl fmt::Display for Finding {
 /// Whether kube-proxy or this proxy has written a proxy's table in mode `nftables`. Our other modes leave `nat-prerouting` empty.
 pub(crate) fn has_rules_of_mode_nftables(families: &[Family], proxy_name: Option<&str>) -> bool {
     let table = names::table(proxy_name);
-    families.iter().any(|family| {
-        match netlink::read_chain(family_number(*family), &table, "nat-prerouting") {
-            Ok(rules) => !rules.is_empty(),
-            // Any other error means that the kernel has no nftables.
-            Err(error) => matches!(error, SocketError::Disturbed),
-        }
-    })
+    families.iter().any(|family| may_have_rule(*family, &table, "nat-prerouting", |_| true))
 }
 
-/// Whether the rules remain for which a check can fail next to a kube-proxy in this mode. Legacy iptables counts if it cannot be read.
+fn may_have_rule(family: Family, table: &str, chain: &str, test: fn(&Jump<u64>) -> bool) -> bool {
+    match netlink::read_chain(family_number(family), table, chain) {
+        Ok(rules) => rules.iter().any(test),
+        // Any other error means that the kernel has no nftables.
+        Err(error) => matches!(error, SocketError::Disturbed),
+    }
+}
+
+/// Whether the rules remain for which a check can fail next to a kube-proxy in this mode. The empty chains that a flush leaves do not
+/// count. Legacy iptables counts if it cannot be read.
 pub(crate) async fn has_kube_proxy_rules(families: &[Family], mode: Mode) -> bool {
     for &family in families.iter().filter(|_| mode == Mode::Iptables) {
-        if netlink::has_chain(family, "nat", "KUBE-SERVICES")
-            || has_legacy_chain(family, "nat", "KUBE-SERVICES").await.unwrap_or(true)
+        let has_jump = |nat: Inventory<String>| nat.has_jump("PREROUTING", "KUBE-SERVICES");
+        if may_have_rule(family, "nat", "PREROUTING", |rule| rule.target == "KUBE-SERVICES")
+            || read_legacy(family, "nat").await.map_or(true, |nat| nat.is_some_and(has_jump))
         {
             return true;
         }

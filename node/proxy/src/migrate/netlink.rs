@@ -32,6 +32,8 @@ const NFTA_HOOK_HOOKNUM: u16 = 1;
 const NFTA_RULE_HANDLE: u16 = 3;
 const NFTA_TARGET_NAME: u16 = 1;
 const NFTA_IMMEDIATE_DATA: u16 = 2;
+const NFTA_LOOKUP_DREG: u16 = 3;
+const NFT_REG_VERDICT: u32 = 0;
 const NFTA_MATCH_NAME: u16 = 1;
 const NFTA_MATCH_INFO: u16 = 3;
 const NFTA_META_KEY: u16 = 2;
@@ -40,7 +42,7 @@ const NFTA_PAYLOAD_OFFSET: u16 = 3;
 const NFTA_BITWISE_MASK: u16 = 4;
 const TCP_FLAGS_OFFSET: u32 = 13;
 
-/// The target of a rule that ends with a verdict map, whose elements are not read.
+/// The target of a rule that has a verdict map, whose elements are not read.
 pub(super) const VERDICT_MAP: &str = "verdict map";
 /// The order of removal. `nat` comes first, because the load balancer firewall in `filter` must stay as long as the NAT rules exist.
 const TABLES: [&str; 3] = ["nat", "filter", "mangle"];
@@ -259,13 +261,17 @@ fn parse_jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
     let attrs = netfilter_attributes(body);
     let id = u64::from_be_bytes(fixed(attrs, NFTA_RULE_HANDLE)?);
     let expressions = find_attr(attrs, RULE_EXPRESSIONS)?;
-    let last = items(expressions).last()?;
+    let verdict_map = items(expressions).find(|expression| {
+        let result = find_attr(expression, EXPR_DATA).and_then(|data| number(data, NFTA_LOOKUP_DREG));
+        text(expression, EXPR_NAME) == Some("lookup") && result == Some(NFT_REG_VERDICT)
+    });
+    let last = verdict_map.or_else(|| items(expressions).last())?;
     let data = find_attr(last, EXPR_DATA)?;
     let target = match text(last, EXPR_NAME)? {
         "target" => text(data, NFTA_TARGET_NAME)?,
         "reject" => "REJECT",
         "queue" => "NFQUEUE",
-        "lookup" => VERDICT_MAP,
+        "lookup" if verdict_map.is_some() => VERDICT_MAP,
         "immediate" => {
             let verdict = find_attr(find_attr(data, NFTA_IMMEDIATE_DATA)?, DATA_VERDICT)?;
             match number(verdict, VERDICT_CODE)?.cast_signed() {

@@ -61,8 +61,7 @@ impl Replacement<'_> {
             let has_rules = if ipvs::has_ipvs_interface() {
                 ipvs_ips.iter().any(|ip| Family::of(*ip) == family)
             } else {
-                netlink::has_chain(family, "nat", KUBE_NODEPORTS)
-                    || legacy.chains.iter().any(|chain| chain == KUBE_NODEPORTS)
+                !nft.is_empty() || legacy.rules_of("KUBE-SERVICES").next().is_some()
             };
             for &ip in node_ips.iter().filter(|ip| Family::of(**ip) == family && is_usable(ip)) {
                 let was_served = ipvs_ips.contains(&ip) || serves(&nft, ip) || serves(&legacy.jumps, ip);

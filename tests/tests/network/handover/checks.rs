@@ -4,7 +4,10 @@ use std::{sync::mpsc, time::Duration};
 
 use rstest::rstest;
 use service_tests::{cli::user::has, require, servers::process::Process};
-use tokio::{process::Command, time::sleep};
+use tokio::{
+    process::Command,
+    time::{sleep, timeout},
+};
 
 use super::PROBES;
 use crate::node::{
@@ -45,6 +48,11 @@ async fn start_failing(node: &Node, flags: &str, check: &str) -> Process {
     has(&get(&format!("{PROBES}/startupz")), &["# 503"]);
     until_logged(&mut ours, &ignore).await;
     ours
+}
+
+/// The usual limit of a wait is as long as the hold, so it would also accept a hold that has run out.
+pub(super) async fn until_the_hold_ends_early(ours: &mut Process) {
+    timeout(Duration::from_secs(90), until_logged(ours, SERVING)).await.expect("the proxy still holds back");
 }
 
 async fn assert_fails(node: &Node, flags: &str, check: &str) -> String {
@@ -238,6 +246,10 @@ async fn node_ports_that_kube_proxy_keeps_closed_need_a_setting(
     let spawn = |flags: &str| spawn_with_path(&node, flags, &require::variable("PATH"));
     let upstream = node.start_kube_proxy().await;
     assert!(spawn("--preflight").ended().await.unwrap().0.success());
+    // A flush leaves the empty chains, and the rules of IPv6, which has no Service.
+    let flush = format!("iptables-{variant} -t nat -F");
+    sh(&flush);
+    assert!(spawn("--preflight").ended().await.unwrap().0.success(), "no rules are not closed ports");
     upstream.terminate().await.unwrap();
 
     node.configure(&format!("nodePortAddresses: [{range}]"), "");
@@ -257,10 +269,8 @@ async fn node_ports_that_kube_proxy_keeps_closed_need_a_setting(
     upstream.terminate().await.unwrap();
     until_logged(&mut ours, HOLDING_BACK).await;
     assert_eq!(from_client(SECOND_ADDRESS), None);
-    sh(&format!(
-        "for tool in iptables-{variant} ip6tables-{variant}; do $tool -t nat -F; $tool -t nat -X; done"
-    ));
-    until_logged(&mut ours, SERVING).await;
+    sh(&flush);
+    until_the_hold_ends_early(&mut ours).await;
 }
 
 /// kube-proxy empties the chains of our mode `iptables` when it takes the table over, but does not delete them yet.

@@ -11,8 +11,11 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::{PROBES, checks::HOLDING_BACK};
-use crate::node::{BINARY, NODE_PORT, Node, SERVING, from_client, sh, until_logged};
+use super::{
+    PROBES,
+    checks::{HOLDING_BACK, until_the_hold_ends_early},
+};
+use crate::node::{BINARY, NODE_PORT, Node, SERVING, from_client, sh, until_logged, until_status};
 
 /// Rules for `iptables -A INPUT` that match no Service. The Services have TCP 80 and 443, UDP 53, and node ports such as TCP 30077.
 const HARMLESS: &[&str] = &[
@@ -164,6 +167,8 @@ async fn only_an_nftables_rule_that_can_match_a_service_fails() {
             iifname "lo" drop
             iif != lo ip daddr 127.0.0.0/8 drop
             tcp dport 22 ct state vmap { new : drop }
+            ip saddr @banned
+            ip saddr @banned counter
             jump site
         }
     }"#);
@@ -175,6 +180,7 @@ async fn only_an_nftables_rule_that_can_match_a_service_fails() {
         "tcp dport != 80 drop",
         "tcp dport { 22, 30077 } drop",
         "tcp dport vmap { 30077 : drop }",
+        "tcp dport vmap { 30077 : drop } counter",
         "ip saddr @banned drop",
         "ip daddr 192.0.2.9 drop",
         "ip frag-off & 0x1fff != 0 drop",
@@ -200,7 +206,34 @@ async fn after_a_failed_check_the_proxy_takes_over_once_the_rules_of_ipvs_are_go
     assert_eq!(from_client(NODE_PORT), None);
     until_logged(&mut ours, HOLDING_BACK).await;
     sh("ip link delete kube-ipvs0");
-    until_logged(&mut ours, SERVING).await;
+    until_the_hold_ends_early(&mut ours).await;
     assert!(from_client(NODE_PORT).is_some());
     has(&ours.output(), &["kube-proxy's rules are gone"]);
+}
+
+#[rstest]
+#[case::added(true)]
+#[case::removed(false)]
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_change_of_the_firewall_since_the_last_resync_counts_when_kube_proxy_stops(#[case] is_added: bool) {
+    let node = Node::start().await;
+    let upstream = start_stand_in().await;
+    let change = |verb: &str| sh(&format!("iptables {verb} INPUT -p tcp --dport 30077 -j REJECT"));
+    if !is_added {
+        change("-A");
+    }
+    let flags = format!("--proxy-mode=ipvs --sync-period=1h --probe-bind-address={PROBES}");
+    let mut ours = node.spawn(BINARY, &format!("proxy {flags}"));
+    if is_added {
+        until_status(&format!("{PROBES}/startupz"), "200").await;
+    } else {
+        until_logged(&mut ours, "ipvs-firewall failed").await;
+    }
+    change(if is_added { "-A" } else { "-D" });
+    upstream.abort();
+    until_logged(&mut ours, if is_added { HOLDING_BACK } else { SERVING }).await;
+    assert_eq!(ours.output().contains(HOLDING_BACK), is_added, "{}", ours.output());
+    assert_eq!(from_client(NODE_PORT).is_none(), is_added);
+    has(&ours.output(), &["ipvs-firewall failed"]);
 }

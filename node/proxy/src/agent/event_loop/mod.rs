@@ -184,6 +184,9 @@ impl Agent {
                 }
                 () = self.dataplane.notified(), if self.role != Role::Waiting => {}
                 search_result = self.handover.next_search_result() => if let Some(search_result) = search_result {
+                    if self.synced.complete() && self.handover.loses_predecessor(&search_result) {
+                        self.check_takeover_at_stop().await;
+                    }
                     self.handover.decide(search_result).await;
                 },
                 () = sleep_until(self.drain_due.into()), if self.drain.is_some() => {

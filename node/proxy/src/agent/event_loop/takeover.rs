@@ -60,6 +60,14 @@ impl Agent {
         }
     }
 
+    /// Repeats the checks when kube-proxy has just stopped. Their result decides the takeover, and the last one can be a sync period old.
+    pub(super) async fn check_takeover_at_stop(&mut self) {
+        self.recheck_takeover().await;
+        if self.takeover == Takeover::Unchecked {
+            self.check_takeover().await;
+        }
+    }
+
     /// Returns the messages of the failed takeover checks, and logs the findings of the ignored ones.
     async fn failed_checks(&mut self) -> Vec<String> {
         let inputs = PlanInputs { cluster: &self.cluster, node: &self.node, settings: &self.rules };
