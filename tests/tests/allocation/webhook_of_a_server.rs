@@ -152,7 +152,8 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
         create(&server, "other", &json!({"clusterIP": "10.96.16.5", "ports": [{"port": 80}]}), "").await;
     assert_eq!(code, 403, "{rejected}");
     let message = rejected["message"].as_str().unwrap();
-    assert!(message.contains("denied the request") && message.contains("shop/checkout"), "{message}");
+    let denial = "denied the request: 10.96.16.5 is reserved for a Service in another namespace";
+    assert!(message.contains(denial) && !message.contains("checkout"), "{message}");
     // The pool has 16 addresses: `web` has one, and one is reserved. An address from a dry run or a deleted Service stays unavailable for a
     // few seconds, so each create is retried.
     for number in 0..14 {

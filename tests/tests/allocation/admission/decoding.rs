@@ -66,7 +66,9 @@ async fn pool_rules_apply_and_ports_are_recorded(cluster: &Cluster) {
     create_object(&cluster.server.client, "ServicePool", NAMESPACE, pool).await;
     let ledger = cluster.start_ledger(&[]).await;
     cluster.wait_until_synced().await;
-    cluster.assert_rejects("default", "thief", &node_port(30409), "reserved for Service odd/later").await;
+    cluster
+        .assert_rejects("default", "thief", &node_port(30409), "reserved for a Service in another namespace")
+        .await;
     for ((name, ..), port) in unusual_services().into_iter().zip(30400..) {
         let (code, text) = patch(cluster, name, "", &json!({"spec": node_port(30420)})).await;
         assert!(code == 403 && text.contains("ServicePool odd"), "{name}: {text}");

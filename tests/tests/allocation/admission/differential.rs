@@ -47,7 +47,7 @@ const OPERATIONS_PER_LEAK: usize = 2000;
 const CAUSES: [&str; 10] = [
     "already exists",
     "but is still allocated",
-    "is reserved for Service",
+    "is reserved for ",
     "is cooling down",
     "is exclusive to other Services",
     "is outside of ServicePool",

@@ -274,7 +274,7 @@ async fn each_decision_is_logged(cluster: &Cluster) {
     cluster.create("logged", "owner", &json!({})).await;
     let late = cluster.create("logged", "late", &json!({})).await;
     cluster.create("logged", "fixed", &json!({"clusterIP": "10.96.0.57"})).await;
-    let mut unnamed = service("", &json!({}));
+    let mut unnamed = service("", &json!({"ports": [{"port": 80}]}));
     unnamed["metadata"]["generateName"] = json!("job-");
     let generated =
         call_ok(&cluster.server.client, "POST", &services_path("logged"), &unnamed).await["spec"].take();

@@ -82,7 +82,8 @@ async fn reservations_apply_to_all_services_and_survive_recreation(cluster: &Clu
     cluster.create_team_pool("shop", json!({"addresses": ["10.96.30.0/27", "fd00:96::3000/120"], "nodePorts": [span(32100, 32109)], "reservations": reservations})).await;
     cluster.wait_until_synced().await;
     for spec in [json!({"clusterIP": "10.96.30.5"}), node_port(32105)] {
-        cluster.assert_rejects("default", "non-owner", &spec, "reserved for Service shop/checkout").await;
+        cluster.assert_rejects("shop", "non-owner", &spec, "reserved for Service shop/checkout").await;
+        cluster.assert_rejects("default", "non-owner", &spec, "for a Service in another namespace").await;
     }
     let fixed = json!({"type": "NodePort", "clusterIP": "10.96.30.6", "ipFamilyPolicy": "PreferDualStack"});
     for _ in 0..3 {

@@ -191,11 +191,10 @@ async fn a_corrected_update_leaves_the_denied_values_usable(cluster: &Cluster) {
     assert_eq!(patch(cluster, namespace, name, &denied).await.code, 400);
     assert_eq!(patch(cluster, namespace, name, &json!({"spec": load_balancer_spec(1)})).await.code, 200);
     let other = cluster.post(namespace, "other", &load_balancer_spec(3)).await;
-    assert_eq!(
-        (other.code, other.warnings()),
-        (201, Vec::new()),
-        "a warning would mean a fallback from the pool"
-    );
+    let filling = ["2 IPv4 addresses", "4 node ports"]
+        .map(|values| format!("ServicePool corrected is filling: 0 of its {values} are left"));
+    assert_eq!(other.code, 201);
+    assert_eq!(other.warnings(), filling, "any other warning would mean a fallback from the pool");
 }
 
 /// Simulates a controller whose updates of the Service `looping` are denied, and which records each failure in an annotation of that

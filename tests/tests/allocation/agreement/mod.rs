@@ -12,6 +12,7 @@
 //! | Only the webhook and `check` are asked about the webhook's own namespace | The lab has no webhook |
 //! | With the controller, a full pool or a missing required pool leaves the Service pending | It acts after the Service is stored, and reports the rule in an Event |
 //! | With the controller, the warnings of an update are not compared | An Event describes the Service, and is not repeated for each request |
+//! | With the controller, ports that have one number share a node port after an update too | It sees only the stored Service, so it fills that in as for a create |
 //! | If one value is taken and another cannot be chosen, the webhook rejects the second, and warns about the first | Only kube-apiserver knows for certain that a value is taken, and it runs later |
 //! | For an update, `check` may give more warnings | It also describes the values that the Service keeps |
 //! | `check` gives no warning about the holder of a value | Its rejection names the holder |

@@ -103,7 +103,26 @@ impl Outcome {
     }
 
     pub(super) fn agrees_as_controller(&self, other: &Self, request: &Request) -> bool {
-        self.has_result_of(other) && (request.old.is_some() || self.warnings == other.warnings)
+        match request.old {
+            Some(_) => self.has_result_of(other) || self.only_shares_more_than(other),
+            None => self.agrees(other),
+        }
+    }
+
+    /// Whether two ports share a node port here, which is the only difference from `other` or saves the value that `other` lacks.
+    fn only_shares_more_than(&self, other: &Self) -> bool {
+        let Ok(own) = &self.result else { return false };
+        let Some(shared) = own.iter().find(|origin| origin.contains("\", \"")) else { return false };
+        let rest = |origins: &[String]| -> Vec<String> {
+            let names_shared_port = |origin: &&String| {
+                origin.split('"').nth(1).is_some_and(|port| shared.contains(&format!("{port:?}")))
+            };
+            origins.iter().filter(|origin| !names_shared_port(origin)).cloned().collect()
+        };
+        match &other.result {
+            Ok(others) => others.len() > own.len() && rest(others) == rest(own),
+            Err(rule) => rule == "no value is free",
+        }
     }
 }
 
