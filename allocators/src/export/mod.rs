@@ -4,14 +4,17 @@
 mod tests;
 mod yaml;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 use service_api::crds::{ServicePool, is_exported};
 use service_api::names::dns_label;
-use service_api::service::{cluster_ips, spec_of};
+use service_api::service::{cluster_ips, ports, spec_of};
 
-use crate::load_balancer::{ADDRESS_ANNOTATIONS, ASSIGNED_CONDITION, Pool, condition, virtual_addresses};
+use crate::load_balancer::{
+    ADDRESS_ANNOTATIONS, ASSIGNED_CONDITION, Pool, condition, ingress, virtual_addresses,
+};
 use crate::pools::{Pools, Value};
 use crate::{Protocols, ServiceKey, spec};
 
@@ -69,10 +72,8 @@ pub fn export(
     let mut notes = Vec::new();
     let holders = holders(&services, is_covered)?;
     let mut balancers = BTreeMap::<_, Vec<_>>::new();
-    for (key, service) in services.iter().filter(|(_, service)| {
-        condition(service, ASSIGNED_CONDITION).is_some_and(|ours| ours.status == "True")
-    }) {
-        for address in virtual_addresses(service) {
+    for (key, service) in services.iter().filter(|(_, service)| is_assigned(service)) {
+        for address in BTreeSet::from_iter(virtual_addresses(service)) {
             balancers.entry(address).or_default().push(key);
         }
     }
@@ -87,6 +88,9 @@ pub fn export(
     let mut values = Vec::new();
     for (key, service) in services.iter().filter(|(key, _)| is_covered(key)) {
         validate(key, service)?;
+        notes.extend(Pools::why_ties_may_fail(service).map(|cause| {
+            format!("Service {key} may not get all its node ports back, because {cause}; name them in its manifest")
+        }));
         for (value, port) in pools.unreserved_values(service) {
             if holders.get(&value).is_some_and(|sharing| sharing.len() > 1) {
                 notes.push(format!("node port {value} is left out, because Service {key} shares it; set it as that Service's nodePort"));
@@ -120,6 +124,11 @@ pub fn export(
     Ok(Export { yaml: yaml::documents(values, addresses, namespace), notes })
 }
 
+/// Whether the Service has its load balancer addresses from us.
+fn is_assigned(service: &Service) -> bool {
+    condition(service, ASSIGNED_CONDITION).is_some_and(|ours| ours.status == "True")
+}
+
 type Holders<'a> = BTreeMap<Value, Vec<(&'a ServiceKey, Protocols)>>;
 
 /// The Services of each cluster IP and node port. Only a node port can have several, if they use different protocols.
@@ -149,7 +158,7 @@ fn holders<'a>(
     Ok(holders)
 }
 
-/// Rejects a Service whose reservation the API server would refuse, or whose cluster IP would be lost.
+/// Rejects a Service whose reservation the API server would refuse, or whose value would be lost.
 fn validate(key: &ServiceKey, service: &Service) -> Result<(), ExportError> {
     let spec = spec_of(service);
     let names = [("namespace", key.namespace()), ("name", key.name())]
@@ -159,8 +168,18 @@ fn validate(key: &ServiceKey, service: &Service) -> Result<(), ExportError> {
         .iter()
         .chain(&spec.cluster_ip)
         .filter(|text| !matches!(&***text, "" | "None") && spec::address(text).is_none());
-    match names.chain(addresses.map(|text| ("cluster IP", &**text))).next() {
-        Some((field, text)) => Err(ExportError::Invalid(key.to_string(), field, text.to_owned())),
+    let balancers = (ingress(service).iter().filter_map(|entry| entry.ip.as_deref()))
+        .filter(|text| is_assigned(service) && text.parse::<IpAddr>().is_err());
+    let node_ports = (ports(spec).iter().filter_map(|port| port.node_port))
+        .chain(spec.health_check_node_port)
+        .filter(|number| u16::try_from(*number).is_err());
+    let mut invalid = names
+        .chain(addresses.map(|text| ("cluster IP", &**text)))
+        .chain(balancers.map(|text| ("load balancer address", text)))
+        .map(|(field, text)| (field, text.to_owned()))
+        .chain(node_ports.map(|number| ("node port", number.to_string())));
+    match invalid.next() {
+        Some((field, text)) => Err(ExportError::Invalid(key.to_string(), field, text)),
         None => Ok(()),
     }
 }

@@ -22,6 +22,11 @@ fn balanced(name: &str, address: &str, is_ours: bool) -> Service {
     Service { status, ..service(name, "", &[]) }
 }
 
+fn with_ports(ports: &Json) -> Service {
+    let spec = from_value(json!({"type": "LoadBalancer", "clusterIP": "10.96.0.2", "ports": ports})).unwrap();
+    Service { spec, ..service("a/x", "", &[]) }
+}
+
 fn many(count: u32) -> Vec<Service> {
     (1..=count)
         .map(|n| {
@@ -84,6 +89,33 @@ fn a_node_port_is_omitted_only_if_another_pool_keeps_it_for_its_port(
     assert!(has_port(&pool));
 }
 
+#[rstest]
+#[case::shared(&[("a", 53, 30001), ("b", 53, 30001)], false)]
+#[case::separate(&[("53", 53, 30001), ("53-udp", 53, 30002)], false)]
+#[case::names_are_numbers(&[("1", 53, 30001), ("2", 53, 30002)], true)]
+#[case::shared_across_numbers(&[("a", 53, 30001), ("b", 54, 30001)], true)]
+#[case::partly_shared(&[("a", 53, 30001), ("b", 53, 30002), ("c", 53, 30002)], true)]
+fn node_ports_that_no_reservation_brings_back_get_a_note(
+    #[case] ports: &[(&str, u16, u16)],
+    #[case] has_note: bool,
+) {
+    let ports = ports.iter().zip(["TCP", "UDP", "SCTP"]).map(|((name, port, node_port), protocol)| {
+        json!({"name": name, "port": port, "nodePort": node_port, "protocol": protocol})
+    });
+    let mut services = [with_ports(&ports.collect())];
+    assert_eq!(export(&services, &[], &[], None).unwrap().notes.len(), usize::from(has_note));
+    services[0].spec.as_mut().unwrap().allocate_load_balancer_node_ports = Some(false);
+    assert_eq!(export(&services, &[], &[], None).unwrap().notes.len(), 1);
+}
+
+#[test]
+fn a_service_that_has_no_node_ports_reserves_none() {
+    let mut stale = service("a/x", "10.96.0.2", &[("", 30080, "TCP")]);
+    stale.spec.as_mut().unwrap().type_ = Some("ClusterIP".to_owned());
+    let text = yaml(&[stale, service("b/y", "10.96.0.3", &[("", 30080, "TCP")])]);
+    assert_eq!(text.matches("nodePort: 30080").count(), 1, "{text}");
+}
+
 #[test]
 fn shared_and_foreign_values_are_left_out() {
     let services = [
@@ -111,6 +143,8 @@ fn shared_and_foreign_values_are_left_out() {
 #[case(&[service("b/y", "", &[("", 30080, "TCP")]), service("a/x", "", &[("", 30080, "TCP")])], "Services a/x and b/y both have 30080")]
 #[case(&[service("default/kubernetes", "10.96.0.1", &[]), service("a/x", "None", &[])], "no Service has a cluster IP")]
 #[case(&[service("a/x", "***", &[("", 30080, "TCP")])], "the invalid cluster IP \"***\"")]
+#[case(&[with_ports(&json!([{"port": 80, "nodePort": 70000}]))], "the invalid node port \"70000\"")]
+#[case(&[service("a/x", "10.96.0.2", &[]), balanced("a/y", "***", true)], "the invalid load balancer address")]
 #[case(&[service("a/x\"}", "10.96.0.2", &[])], "the invalid name")]
 fn bad_input_is_an_error(#[case] services: &[Service], #[case] expected: &str) {
     let error = export(services, &[], &[], None).unwrap_err().to_string();

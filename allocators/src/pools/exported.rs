@@ -5,12 +5,13 @@
 
 use k8s_openapi::api::core::v1::Service;
 use service_api::crds::{ServicePool, is_exported};
+use service_api::service::spec_of;
 
 use super::coverage::is_usable;
 use super::reservations::value_of;
 use super::tied::{TiedPort, node_ports_of};
 use super::{Kind, Policy, Pools, Seconds, Value, values_of};
-use crate::ServiceKey;
+use crate::{ServiceKey, spec};
 
 /// An exported value that its Service does not have, and could not get.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -94,7 +95,9 @@ impl Pools {
         let addresses = values_of(service)
             .into_iter()
             .filter(|value| value.kind() != Kind::Port && lasting(*value).next().is_none());
+        let held = spec::held_ports(spec_of(service));
         let mut ports: Vec<_> = node_ports_of(service).collect();
+        ports.retain(|(_, value)| matches!(value, Value::Port(number) if held.contains_key(number)));
         // Ports that differ in their protocol can share a node port, which is tied to only one of them.
         ports.sort_by_key(|(port, value)| (*value, TiedPort::entry_for(*port)));
         let untied = ports.chunk_by(|a, b| a.1 == b.1).filter_map(|sharing| {
@@ -105,5 +108,24 @@ impl Pools {
             (!is_tied).then(|| (value, Some(TiedPort::entry_for(first))))
         });
         addresses.map(|value| (value, None)).chain(untied).collect()
+    }
+
+    /// Why a new Service with these ports could miss a node port although each is reserved. A node port is tied to only one port, and the
+    /// other ports of that number share it.
+    pub(crate) fn why_ties_may_fail(service: &Service) -> Option<&'static str> {
+        let ports: Vec<_> = node_ports_of(service).filter_map(|(port, value)| Some((port?, value))).collect();
+        if !ports.is_empty() && spec_of(service).allocate_load_balancer_node_ports == Some(false) {
+            return Some("allocateLoadBalancerNodePorts is false");
+        }
+        let is_ambiguous = ports.iter().any(|&(port, value)| {
+            let is_shared = ports.iter().filter(|(_, other)| *other == value).count() > 1;
+            ports.iter().any(|&(other, held)| match (other.port == port.port, held == value) {
+                (true, false) => {
+                    is_shared || TiedPort::entry_for(Some(other)) == TiedPort::entry_for(Some(port))
+                }
+                (has_same_number, shares) => shares && !has_same_number,
+            })
+        });
+        is_ambiguous.then_some("reservations cannot tell its ports apart")
     }
 }
