@@ -109,6 +109,8 @@ pub struct LoadBalancers {
     pools: Vec<(PoolId, Pool)>,
     /// The exported pools, which are not among `pools`.
     exported: Vec<Pool>,
+    /// Each exported address, with the position of its pool in `exported`.
+    exported_addresses: BTreeSet<(IpAddr, usize)>,
     /// The exclusions that overlap a pool.
     exclusions: Vec<Exclusion>,
     /// Which addresses are allocated, reserved or cooling down.
@@ -140,7 +142,9 @@ impl LoadBalancers {
         for pool in pools {
             self.add_pool(pool, now);
         }
-        for pool in &exported {
+        self.exported_addresses.clear();
+        for (position, pool) in exported.iter().enumerate() {
+            self.exported_addresses.extend(pool.reserved().map(|(_, address, _)| (address, position)));
             let usable = pool.reserved().filter(|(_, address, reservation)| {
                 self.why_unusable(*address).is_none() && is_active(reservation, now)
             });
@@ -260,6 +264,18 @@ impl LoadBalancers {
     /// The exported pools, of which only the reservations apply.
     pub fn exported(&self) -> &[Pool] {
         &self.exported
+    }
+
+    /// The exported pools whose status may change when a Service gains or loses the addresses `changed`.
+    pub fn exported_affected_by(
+        &self,
+        service: &ServiceKey,
+        changed: &[IpAddr],
+    ) -> impl Iterator<Item = &Pool> {
+        let reserved = self.state.reserved_addresses(service).filter(move |_| !changed.is_empty());
+        (reserved.chain(changed.iter().copied()))
+            .flat_map(|address| self.exported_addresses.range((address, 0)..=(address, usize::MAX)))
+            .map(|(_, position)| &self.exported[*position])
     }
 
     /// The pool that an address belongs to.

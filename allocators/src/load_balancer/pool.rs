@@ -255,11 +255,6 @@ impl Pool {
         })
     }
 
-    /// Whether the pool has a reservation for this Service, or of one of these addresses.
-    pub fn reserves_any(&self, service: &ServiceKey, addresses: &[IpAddr]) -> bool {
-        self.reserved().any(|(owner, address, _)| owner == *service || addresses.contains(&address))
-    }
-
     pub(super) fn ranges_of(&self, family: Family) -> impl Iterator<Item = &AddressRange> {
         self.ranges.iter().filter(move |range| Family::of(range.first) == family)
     }

@@ -210,11 +210,10 @@ impl State {
             allocator.remove_service(&key, now)
         };
         neighbours.extend(allocator.neighbours(&key));
-        let exported = allocator.exported().iter().filter(|pool| pool.reserves_any(&key, &addresses));
         let pools: Vec<String> = addresses
             .iter()
             .filter_map(|ip| allocator.pool_of(*ip))
-            .chain(exported)
+            .chain(allocator.exported_affected_by(&key, &addresses))
             .map(|pool| pool.name.clone())
             .collect();
         self.feeds.usage.publish(&pools);
