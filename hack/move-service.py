@@ -11,6 +11,7 @@ import json
 import subprocess
 import sys
 import time
+from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from itertools import takewhile
 from typing import Any
@@ -26,7 +27,7 @@ TEMPORARY = "service-control-plane.io/old-address-of"
 EXPORT = "service-control-plane.io/export"
 ASSIGNED = "service-control-plane.io/AddressAssigned"
 PINS = ("service-control-plane.io/load-balancer-ips", "metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs")
-SERVICE_NAME =  "kubernetes.io/service-name"
+SERVICE_NAME = "kubernetes.io/service-name"
 ADDRESS_FIELDS = ("clusterIP", "clusterIPs")
 ROUTING_FIELDS = (
     "selector",
@@ -68,7 +69,10 @@ def key(service: Object) -> str:
 
 def saved_state(service: Object) -> Object | None:
     text = service["metadata"].get("annotations", {}).get(SAVED)
-    state: Object | None = json.loads(text) if text else None
+    try:
+        state: Object | None = json.loads(text) if text else None
+    except ValueError as error:
+        raise MoveError(f"its annotation {SAVED} is not valid JSON ({error}); correct it") from error
     return state
 
 
@@ -172,7 +176,8 @@ def is_steered(service: Object, pools: list[Object], old: Network, usable: list[
 
 def reserved_values(service: Object, pools: list[Object]) -> set[int | str]:
     own = [item for pool in pools for item in pool["spec"].get("reservations", []) if key({"metadata": item}) == key(service)]
-    return {item["nodePort"] if "nodePort" in item else str(ip_address(item["address"])) for item in own}
+    active = [item for item in own if not item.get("until") or datetime.fromisoformat(item["until"]) > datetime.now(UTC)]
+    return {item["nodePort"] if "nodePort" in item else str(ip_address(item["address"])) for item in active}
 
 
 def check_addresses(service: Object, state: Object, pools: list[Object], old: Network) -> None:
@@ -212,8 +217,12 @@ def covers(rule: Object, group: str, resource: str) -> bool:
 def is_backend(service: Object, client: Object) -> bool:
     if "service" in client:
         return key({"metadata": client["service"]}) == key(service)
-    host, metadata = urlsplit(client["url"]).hostname or "", service["metadata"]
-    return host in service["spec"]["clusterIPs"] or host.split(".")[:3] == [metadata["name"], metadata["namespace"], "svc"]
+    url, metadata, spec = urlsplit(client["url"]), service["metadata"], service["spec"]
+    return (
+        url.hostname in [*spec["clusterIPs"], *spec.get("externalIPs", []), *ingress(service)]
+        or (url.hostname or "").split(".")[:3] == [metadata["name"], metadata["namespace"], "svc"]
+        or (url.port or 443) in [port.get("nodePort") for port in spec["ports"]]
+    )
 
 
 def check_webhooks(service: Object, temporary: Object) -> None:
@@ -234,29 +243,45 @@ def check_webhooks(service: Object, temporary: Object) -> None:
                 )
 
 
-def assignment(service: Object) -> Object:
-    """The condition that our load balancer has set, if any."""
-    return next((item for item in service.get("status", {}).get("conditions", []) if item["type"] == ASSIGNED), {})
+def condition(target: Object, kind: str) -> Object:
+    return next((item for item in target.get("status", {}).get("conditions", []) if item["type"] == kind), {})
+
+
+def ingress(service: Object, fields: tuple[str, ...] = ("ip", "hostname")) -> list[str]:
+    entries = service.get("status", {}).get("loadBalancer", {}).get("ingress", [])
+    return sorted(entry[field] for entry in entries for field in fields if field in entry)
 
 
 def external_addresses(service: Object) -> list[str]:
     """The addresses that our load balancer has given to the Service."""
-    entries = service.get("status", {}).get("loadBalancer", {}).get("ingress", [])
-    return sorted(entry["ip"] for entry in entries if "ip" in entry and assignment(service).get("status") == "True")
+    return ingress(service, ("ip",)) if condition(service, ASSIGNED).get("status") == "True" else []
+
+
+def pin_command(service: Object, addresses: str) -> str:
+    """The load balancer rejects a Service that has both the annotation and spec.loadBalancerIP."""
+    target = f"service {service['metadata']['name']} -n {service['metadata']['namespace']}"
+    if not service["spec"].get("loadBalancerIP"):
+        return f"kubectl annotate {target} {PINS[0]}={addresses} --overwrite"
+    changes = {"metadata": {"annotations": {PINS[0]: addresses}}, "spec": {"loadBalancerIP": None}}
+    return f"kubectl patch {target} -p '{json.dumps(changes)}'"
 
 
 def check_external(service: Object) -> None:
     """The load balancer releases the addresses while the Service is an ExternalName. Something must bring them back."""
-    addresses, metadata = external_addresses(service), service["metadata"]
-    pools = kubectl("get", "loadbalancerpools")["items"] if addresses else []
-    if all(address in reserved_values(service, pools) for address in addresses):
+    if not (addresses := external_addresses(service)):
         return
-    requests = [metadata.get("annotations", {}).get(name, "") for name in PINS] + [service["spec"].get("loadBalancerIP", "")]
-    if not set(addresses) <= {str(ip_address(text.strip())) for text in ",".join(requests).split(",") if text.strip()}:
-        pin = f"kubectl annotate service {metadata['name']} -n {metadata['namespace']} {PINS[0]}={','.join(addresses)}"
-        raise MoveError(f"it could lose its external address; pin that with `{pin}`")
-    for other in kubectl("get", "services", "--all-namespaces")["items"]:
-        if assignment(other).get("reason") in ("PoolFull", "AddressInUse") and key(other) != key(service):
+    # A Service keeps an address that breaks a rule, but would not get it again.
+    if (assigned := condition(service, ASSIGNED))["reason"] not in ("Assigned", "PoolFull"):
+        raise MoveError(f"it would lose its external address; correct this first: {assigned['message']}")
+    pools = [pool for pool in kubectl("get", "loadbalancerpools")["items"] if reserved_values(service, [pool])]
+    are_valid = all(condition(pool, "Ready").get("status") == "True" for pool in pools)
+    is_reserved = are_valid and reserved_values(service, pools) == set(addresses)
+    requests = [service["spec"].get("loadBalancerIP"), *map(service["metadata"].get("annotations", {}).get, PINS)]
+    pinned = {str(ip_address(text.strip())) for text in next(filter(None, requests), "").split(",") if text.strip()}
+    if pinned != set(addresses) and (pinned or not is_reserved):
+        raise MoveError(f"it could lose its external address; pin that with `{pin_command(service, ','.join(addresses))}`")
+    for other in [] if is_reserved else kubectl("get", "services", "--all-namespaces")["items"]:
+        if condition(other, ASSIGNED).get("reason") in ("PoolFull", "AddressInUse", "SharingConflict") and key(other) != key(service):
             raise MoveError(f"{key(other)} waits for an address, and could take {addresses[0]}; reserve it in its LoadBalancerPool")
 
 
@@ -291,11 +316,9 @@ def try_create(metadata: Object, spec: Object, *harmless: str) -> None:
                 raise
 
 
-def check(service: Object, state: Object, old: Network, domain: str) -> None:
+def check(service: Object, state: Object, pools: list[Object], old: Network, domain: str) -> None:
     """Raises an error if a step would be rejected. Later, the old address would already have been released."""
-    pools = kubectl("get", "servicepools")["items"]
     temporary = temporary_metadata(service, state)
-    check_export(service, pools)
     check_addresses(service, state, pools, old)
     check_external(service)
     check_quotas(service)
@@ -354,6 +377,8 @@ def has_begun(service: Object, state: Object) -> bool:
 def plan(service: Object, old: Network, address: str | None, domain: str) -> Object:
     """Returns the state of a new move, which has been checked, or that of an interrupted one. This changes nothing."""
     spec, saved = service["spec"], saved_state(service)
+    pools = kubectl("get", "servicepools")["items"]
+    check_export(service, pools)
     if saved and has_begun(service, saved):
         return saved | {"to": address or saved["to"]}
     state = {
@@ -363,7 +388,7 @@ def plan(service: Object, old: Network, address: str | None, domain: str) -> Obj
         "released": released_addresses(spec, old, address),
         "to": address,
     }
-    check(service, state, old, domain)
+    check(service, state, pools, old, domain)
     return state
 
 
@@ -404,7 +429,7 @@ def select(services: list[Object], old: Network, names: list[str]) -> list[Objec
     for service in services:
         if names and key(service) not in names:
             continue
-        if saved_state(service):
+        if service["metadata"].get("annotations", {}).get(SAVED):
             selected.insert(0, service)
         elif not addresses_in(service["spec"], old) or TEMPORARY in service["metadata"].get("labels", {}):
             continue
@@ -449,8 +474,10 @@ def main() -> int:
             spec = move(service, state, domain)["spec"]
             if addresses_in(spec, old):
                 raise MoveError("its new address is in the old range too; check that the webhook runs and its pool is not full")
-            kept = f", and kept {', '.join(state['external'])}" if state.get("external") else ""
-            print(f"{key(service)} moved to {', '.join(spec['clusterIPs'])}{kept}", flush=True)
+            outcome = f", and kept {', '.join(state['external'])}" if state.get("external") else ""
+            if not outcome and (foreign := ingress(service)):
+                outcome = f"; check that its load balancer gives it {', '.join(foreign)} again"
+            print(f"{key(service)} moved to {', '.join(spec['clusterIPs'])}{outcome}", flush=True)
     except (MoveError, OSError, KeyboardInterrupt) as error:
         print(f"error: {subject}{str(error) or 'interrupted'}", file=sys.stderr)
         print("Run the same command again to continue.", file=sys.stderr)
