@@ -269,7 +269,7 @@ impl Claims {
     pub(super) fn decode(&mut self, annotations: &BTreeMap<String, String>, now: Millis) {
         self.others = ByService::default();
         self.obsolete.clear();
-        self.are_incomplete = annotations.values().any(|text| text.starts_with(annotation::INCOMPLETE));
+        self.are_incomplete = false;
         for (key, text) in annotations {
             let Some((replica, epoch)) = key.strip_prefix(PREFIX).and_then(|name| name.split_once('-'))
             else {
@@ -279,6 +279,8 @@ impl Claims {
             let is_obsolete = epoch.parse().unwrap_or(0) < oldest;
             if is_obsolete {
                 self.obsolete.push(key.clone());
+            } else if text.starts_with(annotation::INCOMPLETE) {
+                self.are_incomplete = true;
             }
             if replica == self.replica {
                 continue;
@@ -654,8 +656,15 @@ mod tests {
             store_service(cache, 8, if is_stored { 30001 } else { 30000 });
             claims.encode(cache, now + 2)
         });
-        reader.decode(&annotations.into_iter().map(|(key, text)| (key, text.unwrap())).collect(), now);
+        let annotations = annotations.into_iter().map(|(key, text)| (key, text.unwrap())).collect();
+        reader.decode(&annotations, now);
         assert_eq!(reader.are_incomplete, expected);
+
+        // The annotation stays in the Lease until the next request, which may come days after the burst.
+        for replica in [&mut claims, &mut reader] {
+            replica.decode(&annotations, now + 2 * EPOCH);
+            assert!(!replica.are_incomplete);
+        }
     }
 
     #[test]
