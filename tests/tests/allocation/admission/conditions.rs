@@ -331,7 +331,10 @@ async fn the_conditions_stay_within_their_cost_limit() {
             assert_eq!((result.gains, result.calls.len()), (gains, 2 * usize::from(calls)), "{count} ports");
             stored = result.spec;
         }
-        remove(&rig.server.client, &format!("{}/{name}", services_path("default"))).await;
+        // The server frees each port with a write of its own, so deleting the last Service can outlast the request's timeout.
+        if count < 2000 {
+            remove(&rig.server.client, &format!("{}/{name}", services_path("default"))).await;
+        }
     }
 }
 

@@ -177,8 +177,14 @@ async fn a_client_is_warned_while_claims_of_unstored_requests_do_not_fit_the_lea
         response["warnings"].to_string().contains("do not fit")
     };
 
-    assert!(!join_all((0..100).map(|number| has_warning(0, number))).await.contains(&true));
-    assert!(!has_warning(1, 100).await);
-    join_all((101..400).map(|number| has_warning(0, number))).await;
+    // Hundreds of concurrent TLS handshakes could time out.
+    let group = |first: usize| join_all((first..first + 20).map(|number| has_warning(0, number)));
+    for first in (0..100).step_by(20) {
+        assert!(!group(first).await.contains(&true));
+    }
+    assert!(!has_warning(1, 402).await);
+    for first in (100..400).step_by(20) {
+        group(first).await;
+    }
     assert!(has_warning(1, 400).await && has_warning(0, 401).await);
 }
