@@ -83,7 +83,8 @@ impl Policy<Request<Body>, Response<Body>, BoxError> for Reads {
     }
 }
 
-/// Whether the peer closed or reset the connection. As in client-go, a refused connection and a timeout do not count.
+/// Whether the peer closed or reset the connection, or stopped replying to HTTP/2 pings. As in client-go, a refused connection and other
+/// timeouts do not count.
 fn is_lost_connection(error: &(dyn Error + 'static)) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     std::iter::successors(Some(error), |&error| error.source()).any(|error| {
@@ -93,9 +94,9 @@ fn is_lost_connection(error: &(dyn Error + 'static)) -> bool {
         io_errors
             .map(io::Error::kind)
             .any(|kind| matches!(kind, BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof))
-            || error
-                .downcast_ref::<hyper::Error>()
-                .is_some_and(|error| error.is_incomplete_message() || error.is_canceled())
+            || error.downcast_ref::<hyper::Error>().is_some_and(|error| {
+                error.is_incomplete_message() || error.is_canceled() || error.is_timeout()
+            })
             || error.downcast_ref::<h2::Error>().is_some_and(|error| error.is_io() || error.is_go_away())
     })
 }
@@ -162,6 +163,32 @@ mod tests {
             (text.ok().as_deref(), count.load(Relaxed)),
             ((attempts > losses).then_some("whole"), attempts)
         );
+    }
+
+    /// A gateway that has forgotten the connection drops its packets, and only a ping reveals that.
+    #[tokio::test]
+    async fn a_read_is_repeated_after_a_ping_without_a_reply() {
+        use hyper_util::{client::legacy, rt};
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/pods", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let _silent = listener.accept().await.unwrap();
+            loop {
+                let mut later = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+                while let Some(Ok((_, mut sender))) = later.accept().await {
+                    sender.send_response(Response::new(()), true).unwrap();
+                }
+            }
+        });
+        let http = legacy::Client::builder(rt::TokioExecutor::new())
+            .timer(rt::TokioTimer::new())
+            .http2_only(true)
+            .http2_keep_alive_interval(Duration::from_millis(100))
+            .http2_keep_alive_timeout(Duration::from_secs(1))
+            .build_http();
+        let request = Request::get(url).body(Vec::new()).unwrap();
+        retrying(&Client::new(http, "default")).request_text(request).await.unwrap();
     }
 
     /// `outcome` is the last status code, or `None` if the time limit ends the request.

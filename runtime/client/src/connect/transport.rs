@@ -68,7 +68,7 @@ const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 /// The maximum number of concurrent writes on the HTTP/2 connection. A server may allow only 100 streams, and slow writes must not delay
 /// the renewal of the Lease.
 const MAX_MULTIPLEXED_WRITES: usize = 32;
-/// The maximum number of times that a request is resent because its connection closed before the server accepted it.
+/// The maximum number of times that a request is resent because the server did not accept it.
 const MAX_RESENDS: usize = 5;
 /// The default port of a SOCKS proxy (RFC 1928).
 const SOCKS_PORT: u16 = 1080;
@@ -361,11 +361,15 @@ async fn send_until_accepted(
 }
 
 /// Whether a request failed because of a graceful `GOAWAY`, which fails only the streams that the server has not accepted. kube-apiserver
-/// sends a `GOAWAY` when it shuts down, and at random with `--goaway-chance`.
+/// sends a `GOAWAY` when it shuts down, and at random with `--goaway-chance`. A gateway can also refuse a single stream.
 fn is_unprocessed(error: &(dyn Error + 'static)) -> bool {
     std::iter::successors(Some(error), |&error| error.source())
         .filter_map(|error| error.downcast_ref::<h2::Error>())
-        .any(|error| error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR))
+        .filter(|error| error.is_remote())
+        .any(|error| {
+            let reason = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+            error.reason() == Some(reason)
+        })
 }
 
 /// Detects a request that hangs. When a caller times out, it drops the request's future, which drops this guard. If the request had waited
@@ -426,6 +430,30 @@ mod tests {
         tokio::spawn(serve(listener, last_accepted_stream));
         let client = Client::builder(TokioExecutor::new()).http2_only(true).build_http::<Body>();
         let request = Request::post(url).body(Body::from(b"object".to_vec())).unwrap();
+        let response = send_until_accepted(request, |request| client.request(request)).await;
+        assert_eq!(response.is_ok(), is_repeated, "{response:?}");
+    }
+
+    #[rstest::rstest]
+    #[case::not_accepted(h2::Reason::REFUSED_STREAM, true)]
+    #[case::possibly_stored(h2::Reason::INTERNAL_ERROR, false)]
+    #[case::possibly_finished(h2::Reason::NO_ERROR, false)]
+    #[tokio::test]
+    async fn a_reset_stream_is_repeated_only_if_it_was_refused(
+        #[case] reason: h2::Reason,
+        #[case] is_repeated: bool,
+    ) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let mut server = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+            server.accept().await.unwrap().unwrap().1.send_reset(reason);
+            while let Some(Ok((_, mut sender))) = server.accept().await {
+                sender.send_response(Response::new(()), true).unwrap();
+            }
+        });
+        let client = Client::builder(TokioExecutor::new()).http2_only(true).build_http::<Body>();
+        let request = Request::post(url).body(Body::empty()).unwrap();
         let response = send_until_accepted(request, |request| client.request(request)).await;
         assert_eq!(response.is_ok(), is_repeated, "{response:?}");
     }
