@@ -152,7 +152,8 @@ impl<'a> Source<'a> {
         Ok(Self { file, text, documents })
     }
 
-    /// The entries of a kind (`context`, `cluster` or `user`), each with its position and its name.
+    /// The entries of a kind (`context`, `cluster` or `user`), each with its position and its name. As in kubectl, a missing name is empty,
+    /// so the entry is selected wherever none is named.
     fn entries(&self, kind: &str) -> impl Iterator<Item = (usize, &str, &Value)> {
         let lists = self.documents.iter().map(move |document| match kind {
             "context" => &document.contexts,
@@ -160,7 +161,9 @@ impl<'a> Source<'a> {
             _ => &document.users,
         });
         let entries = lists.flat_map(|entries| entries.iter().enumerate());
-        entries.filter_map(|(position, entry)| Some((position, entry["name"].as_str()?, entry)))
+        entries.filter_map(|(position, entry)| {
+            Some((position, entry.as_object()?.get("name").map_or(Some(""), Value::as_str)?, entry))
+        })
     }
 }
 
@@ -208,13 +211,18 @@ fn select_context(
             .iter()
             .flat_map(|source| source.entries("context"))
             .map(|(_, name, _)| name.to_owned())
+            .filter(|name| !name.is_empty())
             .collect()
     };
     let current = sources.iter().flat_map(|source| &source.documents).map(|one| one.current_context.as_str());
-    let name = context.into_iter().chain(current).find(|name| !name.is_empty());
-    let name = name.ok_or_else(|| failed(FileError::NoCurrentContext(known())))?.to_owned();
+    let name =
+        context.into_iter().chain(current).find(|name| !name.is_empty()).unwrap_or_default().to_owned();
     let Some((context, _)) = find::<Context>(sources, "context", &name)? else {
-        return Err(failed(FileError::UnknownContext { name, known: known() }));
+        return Err(failed(if name.is_empty() {
+            FileError::NoCurrentContext(known())
+        } else {
+            FileError::UnknownContext { name, known: known() }
+        }));
     };
     let Some((mut cluster, cluster_file)) = find::<Cluster>(sources, "cluster", &context.cluster)? else {
         return Err(failed(FileError::UnknownCluster { context: name, cluster: context.cluster }));
@@ -287,6 +295,7 @@ fn normalized(section: &Value) -> Value {
                 Value::Array(extensions) if name == "extensions" => {
                     extensions.retain(|one| one["name"].is_string() && !one["extension"].is_null());
                 }
+                Value::Object(_) if name == "exec" => *value = normalized(value),
                 _ => {}
             }
             *value != ""
@@ -392,6 +401,7 @@ users:
     #[case::provider_without_name("users:\n", "- {name: old, user: {auth-provider: {config: null}}}\n")]
     #[case::unknown_mode("users:\n", "- {name: old, user: {exec: {interactiveMode: never}}}\n")]
     #[case::empty_fields("  cluster:\n", "    proxy-url:\n    tls-server-name: ''\n")]
+    #[case::empty_mode("  user:\n", "    exec: {command: login, interactiveMode: ''}\n")]
     #[case::incomplete_extensions("  cluster:\n", "    extensions: [{name: a}, {extension: {}}]\n")]
     #[case::commit_hash("  user:\n", "    extensions: [{name: a, extension: {commit: 41e7093}}]\n")]
     #[case::empty_preferences("current-context: work\n", "preferences:\nextensions: [{name: a}]\n")]
@@ -420,6 +430,13 @@ users:
         #[case] expected: &str,
     ) {
         assert_eq!(read(&HAND_WRITTEN.replace(from, to)).unwrap_err().to_string(), expected);
+    }
+
+    #[test]
+    fn entries_without_a_name_are_selected_where_none_is_named() {
+        let text = "clusters: [cluster: {server: 'https://real:2'}]\ncontexts: [context: {}]\nusers: [user: {token: t}]";
+        let config = read(text).unwrap();
+        assert_eq!((config.cluster_url.host(), config.auth_info.token.is_some()), (Some("real"), true));
     }
 
     #[test]

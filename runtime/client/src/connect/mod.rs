@@ -29,9 +29,10 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use http::{Request, Uri};
+use http::{HeaderValue, Request, Uri};
 use jiff::Timestamp;
 use kube::{Client, Config, client::Body, config::AuthInfo};
+use secrecy::ExposeSecret as _;
 use service_tls::{
     Validity,
     expiry::{Credential, Renewal, Usage},
@@ -93,6 +94,9 @@ impl Source {
             loaded.config
         };
         let current_server = &config.cluster_url;
+        if current_server.authority().is_some_and(|authority| authority.as_str().contains('@')) {
+            return Err(ClusterError::CredentialsInUrl);
+        }
         if !matches!(current_server.scheme_str(), Some("http" | "https")) {
             return Err(ClusterError::Url(current_server.to_string()));
         }
@@ -391,6 +395,9 @@ fn build_session_blocking(
     let identity_error = |error: tls::IdentityError| client_error(kube::Error::Service(error.into()));
     let user = &mut config.auth_info;
     let token = token_file(user).map_err(|source| ClusterError::Token { url: url.clone(), source })?;
+    if user.token.as_ref().is_some_and(|token| HeaderValue::from_str(token.expose_secret()).is_err()) {
+        return Err(ClusterError::Unsendable(url));
+    }
     let mut identity = tls::take_identity(user).map_err(identity_error)?;
 
     // As in client-go, all other credentials take precedence over a plugin.

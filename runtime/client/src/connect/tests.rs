@@ -98,6 +98,21 @@ fn the_inline_token_is_used_if_the_token_file_is_missing() {
     assert!(token_file(&mut credentials).unwrap().is_none() && credentials.token.is_some());
 }
 
+#[test]
+fn a_token_with_a_line_ending_is_rejected_without_a_panic() {
+    let mut config = Config::new("https://somewhere".parse().unwrap());
+    config.auth_info.token = Some("hunter2\n".into());
+    let error = build_session_blocking(config, watch::Sender::new(0)).err();
+    std::assert_matches!(error, Some(ClusterError::Unsendable(_)));
+}
+
+#[rstest]
+fn a_password_in_the_url_is_rejected_and_not_printed(#[values("https", "ftp")] scheme: &str) {
+    let mut source =
+        Source { address: Some(format!("{scheme}://me:hunter2@somewhere")), ..Source::default() };
+    std::assert_matches!(source.read(), Err(ClusterError::CredentialsInUrl));
+}
+
 /// Returns the error of connecting with `command` as the credential plugin.
 async fn plugin_error(command: &str) -> String {
     let exec = ExecConfig {
