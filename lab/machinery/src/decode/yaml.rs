@@ -112,6 +112,7 @@ fn parse(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Value, Error>
             max_depth: MAX_DEPTH,
             max_total_scalar_bytes: 4 * length + ALIAS_EXTRA_BYTES,
             max_recorded_anchor_bytes: 4 * length + ALIAS_EXTRA_BYTES,
+            enforce_alias_anchor_ratio: false,
         },
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: length + ALIAS_EXTRA_VALUES },
     };
@@ -133,6 +134,7 @@ mod tests {
     #[case("{\"a\": [1, 2]}", r#"{"a":[1,2]}"#)]
     #[case("port: 0120\ncommit: 12e3456\n", r#"{"commit":"12e3456","port":80}"#)]
     #[case(&format!("ports:\n{}- 80\n", "# - 81\n".repeat(33)), r#"{"ports":[80]}"#)]
+    #[case(&format!("[&x 1{}]", ",*x".repeat(200)), &format!("[1{}]", ",1".repeat(200)))]
     #[case("port: 80.0\n", r#"{"port":80}"#)]
     #[case("a: 1\n---\nb: 2\n", r#"{"a":1}"#)]
     #[case("# note\n---\na: 1\n--- # next\nb: [\n", r#"{"a":1}"#)]
