@@ -1,6 +1,6 @@
 //! Fits the list of outages into a number of rows, without hiding the Services that are still down.
 
-use crate::timeline::{Class, OutageList, OutageRow, TOGETHER};
+use crate::timeline::{Class, OutageList, OutageRow};
 
 /// The number of rows beyond which a list is grouped.
 pub const MAX_ROWS: usize = 20;
@@ -46,13 +46,9 @@ impl OutageList {
     }
 }
 
-/// Moves the Services of `older` to `newer` if both rows describe the same open outage, and returns whether they do.
+/// Moves the Services of `older` to `newer` if both rows describe the same outages, and returns whether they do.
 fn merge_lost_pods(older: &mut OutageRow, newer: &mut OutageRow) -> bool {
-    let is_lost = |row: &OutageRow| row.class == Class::LostPods && row.is_open && row.times == 1;
-    let is_same = is_lost(older)
-        && is_lost(newer)
-        && older.cause == newer.cause
-        && newer.since - older.since <= TOGETHER;
+    let is_same = newer.class == Class::LostPods && newer.describes(older);
     if is_same {
         newer.services.append(&mut older.services);
         newer.open_services.append(&mut older.open_services);

@@ -333,20 +333,27 @@ mod tests {
         assert_eq!(history.timeline.unwrap().start, 1000);
     }
 
-    #[test]
-    fn services_that_lose_their_pods_together_share_a_row() {
+    /// The Services go down and up in turn, `changes` times in all.
+    #[rstest::rstest]
+    fn services_that_lose_their_pods_together_share_a_row(#[values(1, 2, 3, 4)] changes: Millis) {
         let buffer = Reconciles::default();
-        for number in 0..300 {
-            let fields = json!({"controller": "endpointslice-controller", "namespace": "demo", "service": format!("web-{number}"),
-                "message": WROTE_SLICES, "state": "down", "was": "up", "selected": 0, "left": "a (terminating)",
-                "transitions": "a (ready -> terminating)"});
-            record(&buffer, 1000 + 10 * number, fields);
+        for change in 0..changes {
+            for number in 0..300 {
+                let mut fields = if change % 2 == 0 {
+                    json!({"state": "down", "was": "up", "selected": 0, "left": "a (terminating)",
+                        "transitions": "a (ready -> terminating)"})
+                } else {
+                    json!({"state": "up", "was": "down"})
+                };
+                fields["controller"] = "endpointslice-controller".into();
+                (fields["namespace"], fields["service"]) = ("demo".into(), format!("web-{number}").into());
+                fields["message"] = WROTE_SLICES.into();
+                record(&buffer, 1000 + 60_000 * change + 10 * number, fields);
+            }
         }
-        let Outages { list, more, .. } = outages(&buffer.all(), false, 9000);
-        assert_eq!(
-            (Vec::from_iter(list.rows.iter().map(|row| row.services.len())), more),
-            (vec![201, 99], 0)
-        );
+        let Outages { list, more, .. } = outages(&buffer.all(), false, 900_000);
+        let sizes = Vec::from_iter(list.rows.iter().map(|row| row.services.len()));
+        assert_eq!((sizes, more), (vec![201, 99], 0));
     }
 
     #[test]

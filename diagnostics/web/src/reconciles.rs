@@ -104,7 +104,7 @@ impl Entries {
     fn keep_if_in_outage(&mut self, entry: Entry) {
         match (&entry.subject, entry.is_in_outage) {
             // Without this line, an outage from before a gap would seem to continue.
-            (Subject::Process, _) => self.outages.retain(|_, lines| {
+            (Subject::Process, Some(false)) => self.outages.retain(|_, lines| {
                 lines.retain(|line| line.number > entry.number);
                 !lines.is_empty()
             }),
@@ -196,9 +196,10 @@ impl Reconciles {
             (.., Some(STARTED | WATCHING | INTERRUPTED | LEADING)) => Subject::Process,
             _ => Subject::Other,
         };
+        let begins_gap = text("message") == Some(INTERRUPTED);
         let mut line = CapturedLine::new(at, level, fields);
         let write = line.read(LoggedWrite::of);
-        let is_in_outage = line.is_in_outage();
+        let is_in_outage = if begins_gap { Some(false) } else { line.is_in_outage() };
         let mut entries = self.0.entries.lock();
         let number = self.0.next_number.fetch_add(1, Relaxed);
         line.number = number;
@@ -295,6 +296,19 @@ mod tests {
         (0..=MAX_LINES / 2).for_each(|_| record(json!({"message": INTERRUPTED})));
         (0..MAX_LINES / 2).for_each(|_| record(json!({"message": "other"})));
         assert_eq!(numbers(&lines.since(0))[..2], [3, 4]);
+    }
+
+    /// The mirroring controller can log its first verdicts before the start of the EndpointSlice controller.
+    #[rstest::rstest]
+    #[case::start(STARTED, 1)]
+    #[case::gap(INTERRUPTED, 3)]
+    fn only_a_gap_ends_an_outage_that_is_kept(#[case] message: &str, #[case] first_kept: u64) {
+        let lines = Reconciles::default();
+        let record = |fields: Value| lines.record(7, "INFO", serde_json::from_value(fields).unwrap());
+        record(json!({"namespace": "demo", "service": "manual", "state": "down"}));
+        record(json!({"message": message}));
+        (0..MAX_LINES).for_each(|number| record(json!({"namespace": "demo", "service": number.to_string()})));
+        assert_eq!(numbers(&lines.since(0))[0], first_kept);
     }
 
     #[test]

@@ -42,7 +42,7 @@ type Group = (Class, Shared);
 type Members = BTreeMap<String, Tally>;
 
 /// The sum of some outages of one Service.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Tally {
     since: Millis,
     /// The start of the latest outage.
@@ -155,6 +155,17 @@ pub struct OutageRow {
     pub is_open: bool,
     /// For each Service, the cause of the open outage, or else of the longest.
     pub cause: String,
+    #[serde(skip)]
+    longest: Tally,
+}
+
+impl OutageRow {
+    /// Whether the times and the cause of this row are also true for the Services of `other`.
+    pub(crate) fn describes(&self, other: &Self) -> bool {
+        (self.class, &self.cause) == (other.class, &other.cause)
+            && self.longest.began_with(&other.longest)
+            && (self.longest.total - other.longest.total).abs() <= TOGETHER
+    }
 }
 
 impl OutageSummary {
@@ -336,6 +347,7 @@ fn row(class: Class, members: &Members) -> Option<((bool, Millis, Millis), Outag
         total: if longest.is_open { length + ", open" } else { length },
         is_open: longest.is_open && !matches!(class, Class::Suspicion | Class::Idle | Class::Deleted),
         cause,
+        longest: longest.clone(),
     };
     Some(((longest.is_open, until, since), row))
 }
