@@ -89,7 +89,7 @@ pub fn export(
     for (key, service) in services.iter().filter(|(key, _)| is_covered(key)) {
         validate(key, service)?;
         notes.extend(Pools::why_ties_may_fail(service).map(|cause| {
-            format!("Service {key} may not get all its node ports back, because {cause}; name them in its manifest")
+            format!("Service {key} may not get all its node ports back, because {cause}; set them after the restore")
         }));
         for (value, port) in pools.unreserved_values(service) {
             if holders.get(&value).is_some_and(|sharing| sharing.len() > 1) {

@@ -513,3 +513,28 @@ fn plan_drops_the_address_of_a_removed_family_even_if_the_request_is_invalid() {
         "10.0.0.1 InvalidRequest"
     );
 }
+
+/// The first pool that contains an address decides where it is announced.
+#[test]
+fn an_exported_pool_reserves_an_address_of_metallb_without_taking_it() {
+    let exported = serde_json::from_value(json!({
+        "metadata": {"name": "export-1", "labels": {service_api::crds::EXPORT_LABEL: "All"}},
+        "spec": {"addresses": ["192.0.2.0/24"], "reservations": [{"namespace": "shop", "name": "web", "address": "192.0.2.7"}]},
+    }));
+    let metallb =
+        serde_json::from_value(json!({"metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.0/24"]}}));
+    let pools = Pool::all([&exported.unwrap()], [&metallb.unwrap()], []);
+    let (address, other): (IpAddr, IpAddr) = ("192.0.2.7".parse().unwrap(), "192.0.2.8".parse().unwrap());
+    assert_eq!(pools.iter().find(|pool| pool.contains(address)).unwrap().name, "lan");
+
+    let mut allocator = LoadBalancers::default();
+    allocator.set_pools(pools, Vec::new(), 0);
+    let web = json!({"metadata": {"namespace": "shop", "name": "web"}, "spec": {"type": "LoadBalancer"}});
+    let plan = allocator.plan(&serde_json::from_value(web).unwrap(), &[], &Labels::new(), 0);
+    assert_eq!(plan.addresses, [address]);
+    let is_affected = |name: &str, changed: &[IpAddr]| {
+        allocator.exported_affected_by(&ServiceKey::new("shop", name), changed).next().is_some()
+    };
+    assert!(is_affected("web", &[other]) && is_affected("rival", &[address]));
+    assert!(!is_affected("web", &[]) && !is_affected("rival", &[other]));
+}
