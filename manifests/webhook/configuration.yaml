@@ -113,7 +113,7 @@ webhooks:
                   // A port keeps the node port of the old port with its name, unless another port names that.
                   : auto[0] && !(auto[1] && old.ports.exists(o, o.?name == p.?name &&
                     !new.ports.exists(n, n.?nodePort == o.?nodePort)))))))))
-  # Warns when new labels move a Service out of its pool.
+  # Warns when new labels move a Service out of its pool, or when it gives up a reserved node port. Such an update needs no webhook.
   - name: labels.service-control-plane.io
     admissionReviewVersions: [v1]
     clientConfig:
@@ -130,7 +130,8 @@ webhooks:
     matchConditions:
       - name: not-the-api-server
         expression: "!(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')"
-      - name: labels-change
+      - name: labels-or-node-ports-change
         expression: >-
-          (has(object.metadata.labels) ? object.metadata.labels : {}) !=
-          (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})
+          object.metadata.?labels.orValue({}) != oldObject.metadata.?labels.orValue({}) ||
+          object.spec.type in ['NodePort', 'LoadBalancer'] &&
+          ['ports', 'healthCheckNodePort'].exists(field, object.spec[?field] != oldObject.spec[?field])

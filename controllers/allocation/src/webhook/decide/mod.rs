@@ -119,7 +119,10 @@ impl Input<'_> {
                     || self.change.has_failed_precondition()
                     || (!self.cache.tracker.has_rules() && !self.change.allocates)
             }
-            Stage::Validate => self.validate(&mut rand::rng()).reasons.is_empty(),
+            Stage::Validate => {
+                let decision = self.validate(&mut rand::rng());
+                !decision.rejects() && decision.warnings.is_empty()
+            }
         }
     }
 
