@@ -65,7 +65,6 @@ extended=(
     announce::{forwarding,hosts,migration,ranks}::
     no_connection_hangs_or_is_reset_without_a_cause
     no_neighbour_entry_makes_a_packet_loop::case_2_kube_proxy
-    one_upgraded_node_of_a_pair_ends_a_loop
     an_announced_address_is_not_checked_again_after_its_service_got_another_address
     the_condition_explains_why_an_address_is_not_announced
     an_address_conflict_is_reported_but_does_not_stop_a_working_service
@@ -218,7 +217,7 @@ for stage; do
         EDIT_SEEDS=200 step run --test=controllers -- --ignored --nocapture differential::
         PORT_SEEDS=20 step run --test=lab -- --ignored --nocapture port_changes::
         TIMELINE_SEEDS=1000 step run --test=controllers -- timeline::
-        ADMISSION_SEEDS=310 step run --test=allocation -- --nocapture agreement::every_decider
+        ADMISSION_SEEDS=350 step run --test=allocation -- --nocapture agreement::every_decider
         CONDITION_SEEDS=300 step run --test=allocation -- --ignored --nocapture admission::conditions::a_request_calls
         CONTROL_SEEDS=100 step run --test=allocation -- --ignored --nocapture --test-threads=1 control::
         ANNOUNCER_SEEDS=100 step run --test=network -- --ignored no_connection_hangs_or_is_reset_without_a_cause

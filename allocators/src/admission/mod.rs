@@ -152,7 +152,14 @@ pub fn admit(request: &Request<'_>, choose: Choose<'_>, rng: &mut impl Rng) -> R
         request.enforce(request.broken_rules(&service, &checked))?;
     }
 
-    let mut admitted = request.choose(service, restricted, choose, rng)?;
+    let spare = request.is_exempt().then(|| (service.clone(), restricted.clone()));
+    let mut admitted = match (request.choose(service, restricted, choose, rng), spare) {
+        // Only withheld values are left. No rule rejects an exempt Service, so it gets what kube-apiserver alone would choose.
+        (Err(Refusal::NoFreeValue { .. }), Some((service, restricted))) => {
+            Request { namespace_labels: None, ..*request }.choose(service, restricted, choose, rng)?
+        }
+        (result, _) => result?,
+    };
     // Only the plan shows whether an update gains a second address.
     if !admitted.added.is_empty() {
         request.enforce(request.unmet_requirement())?;

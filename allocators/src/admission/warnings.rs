@@ -60,6 +60,15 @@ fn list(ranges: &[ServicePrefix]) -> String {
 }
 
 impl Warning {
+    /// Whether a dump of the cluster no longer shows the cause once the Service is stored.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Shortage(_) => true,
+            Self::Waived(Refusal::Forbidden(violation)) => violation.is_cool_down(),
+            _ => self.event_reason().is_some(),
+        }
+    }
+
     /// The reason of an Event for a warning that only the request itself shows. The audits find the others in the stored Service.
     pub fn event_reason(&self) -> Option<&'static str> {
         match self {
@@ -74,11 +83,16 @@ impl Warning {
 impl Request<'_> {
     /// `has_chosen` is whether the Service lacked a value that the caller or kube-apiserver chooses now.
     pub(super) fn warnings(&self, admitted: &Admitted, choose: Choose<'_>, has_chosen: bool) -> Vec<Warning> {
-        // A webhook has two stages, and only the second sees every change of labels.
-        if matches!(choose, Choose::Done { .. }) {
-            return self.relabelling_warnings(admitted);
-        }
         let Admitted { service, added, shortage, .. } = admitted;
+        // A webhook has two stages, and only the second sees the updates that gain no value.
+        if matches!(choose, Choose::Done { .. }) {
+            let mut warnings = self.relabelling_warnings(admitted);
+            if self.old.is_some() && added.is_empty() {
+                let unused = self.policy().unused_reservations(service, self.old);
+                warnings.extend(unused.into_iter().map(Warning::UnusedReservation));
+            }
+            return warnings;
+        }
         let mut warnings =
             Vec::from_iter(shortage.as_ref().map(|shortage| Warning::Shortage(shortage.message.clone())));
         warnings.extend(

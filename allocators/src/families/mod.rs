@@ -4,10 +4,12 @@
 //! filled in, so the caller must discard it.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
 use service_api::address::parse_lenient;
 use service_api::errors::{FieldErrors, invalid};
 use service_api::service::{cluster_ips, families, needs_cluster_ip, policy, type_of, validate_cluster_ips};
 
+use crate::port::DEFAULT_RANGE;
 use crate::prefix::{self, Family};
 use crate::spec::is_headless_without_selector;
 
@@ -26,6 +28,14 @@ pub struct ClusterFamilies {
 }
 
 impl ClusterFamilies {
+    /// The families of the cluster, if this is the ServiceCIDR `kubernetes`, which defines them.
+    pub fn defined_by(cidr: &ServiceCIDR) -> Option<Self> {
+        let is_default = cidr.metadata.name.as_deref() == Some(DEFAULT_RANGE);
+        let nets = cidr.spec.as_ref().filter(|_| is_default)?.cidrs.as_ref()?;
+        let primary = Family::of(nets.first()?.parse::<ipnet::IpNet>().ok()?.addr());
+        Some(Self { primary, dual: nets.len() > 1 })
+    }
+
     /// A single-stack cluster.
     pub fn single(primary: Family) -> Self {
         Self { primary, dual: false }

@@ -99,7 +99,8 @@ impl Availability {
     /// Describes how full the range or pool `title` is. `causes` names the other pools that withhold its values.
     pub fn describe(&self, title: &str, kind: Kind, causes: &str) -> String {
         let (noun, size, free) = (kind.noun(), self.usable, self.total_free());
-        let (used, withheld) = (size - free - self.withheld.count(), self.describe_withheld(causes));
+        let (used, withheld) =
+            ((size - free).saturating_sub(self.withheld.count()), self.describe_withheld(causes));
         match self.level(Level::Normal) {
             Level::Normal => format!("{title} has {free} of {size} {noun} free{withheld}."),
             Level::Full => format!("{title} is full: {used} of {size} {noun} are allocated{withheld}."),
@@ -190,7 +191,13 @@ impl Pools {
         ranges: &dyn Ranges,
         now: Seconds,
     ) -> Option<Availability> {
-        Some(self.count(kind, &self.parts.get(&kind)?.runs_of(id, ranges)?, now))
+        let mut runs = self.parts.get(&kind)?.runs_of(id, ranges)?;
+        if !ranges.supports(kind) || self.pool_confining(kind, Some(id)).is_some() {
+            for run in &mut runs {
+                run.is_usable = false;
+            }
+        }
+        Some(self.count(kind, &runs, now))
     }
 
     /// The numbers of values in the lower and the upper band of a pool. This is faster than [`Self::availability_of`].
@@ -299,6 +306,7 @@ impl Policy<'_> {
 
     fn count_range(&self, kind: Kind, bands: Bands) -> Availability {
         let (no_parts, confining) = (Parts::default(), self.pools.confining_pool(kind));
+        let is_supported = self.ledger.supports(kind);
         let parts = self.pools.parts.get(&kind).unwrap_or(&no_parts);
         let mut runs = Vec::new();
         for (band, keys) in [(Band::Lower, bands.lower()), (Band::Upper, bands.upper())] {
@@ -307,7 +315,12 @@ impl Policy<'_> {
                     |(pool, keys)| {
                         let is_confined =
                             confining.is_some_and(|confining| self.pools.is_confined(confining, pool));
-                        Run { band, keys, segment, is_usable: mode != Mode::NotReady && !is_confined }
+                        Run {
+                            band,
+                            keys,
+                            segment,
+                            is_usable: is_supported && mode != Mode::NotReady && !is_confined,
+                        }
                     },
                 ));
             }

@@ -168,6 +168,11 @@ enum Rule {
 }
 
 impl Violation {
+    /// Whether the value is cooling down. That ends when a Service gets the value.
+    pub(crate) fn is_cool_down(&self) -> bool {
+        matches!(self.rule, Rule::Pool(PoolRefusal::Cooling { .. }))
+    }
+
     /// The reason in Events and metrics.
     pub fn reason(&self) -> &'static str {
         match self.rule {

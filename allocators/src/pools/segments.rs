@@ -10,7 +10,6 @@ use smallvec::SmallVec;
 
 use super::{Key, Kind};
 use crate::bands::Band;
-use crate::bands::Bands;
 use crate::free::FreeSet;
 use crate::ip::AddressLedger;
 use crate::pick::Interval;
@@ -58,9 +57,14 @@ pub(super) trait Ranges {
     /// The keys of each range that contains `key`. A CIDR includes its network and broadcast addresses.
     fn ranges_at(&self, kind: Kind, key: Key) -> SmallVec<Range<Key>, 2>;
 
-    /// The name and the bands of each range whose values are allocated only on request.
-    fn static_ranges(&self, _kind: Kind) -> Vec<(&str, Bands)> {
+    /// Each range that is not allocated automatically, with its role and the number of unallocated values that it withholds.
+    fn withholding_ranges(&self, _kind: Kind) -> Vec<(&str, Role, u64)> {
         Vec::new()
+    }
+
+    /// Whether Services can have this kind of value. A ServiceCIDR can have an IP family that the cluster lacks.
+    fn supports(&self, _kind: Kind) -> bool {
+        true
     }
 
     /// The segments of one band.
@@ -91,9 +95,19 @@ impl Ranges for AddressLedger {
 }
 
 impl Ranges for PortLedger {
-    fn static_ranges(&self, _kind: Kind) -> Vec<(&str, Bands)> {
-        let ranges = self.named_ranges().filter(|(.., role)| *role == Role::StaticOnly);
-        ranges.filter_map(|(name, ..)| Some((name, self.bands(name)?))).collect()
+    fn withholding_ranges(&self, _kind: Kind) -> Vec<(&str, Role, u64)> {
+        let limit = self.limit().unwrap_or(NodePortRange::ALL);
+        let withheld = |ports: NodePortRange, role| match role {
+            Role::Dynamic => None,
+            Role::StaticOnly => Some(self.segments().count(keys_of_ports(ports)).1),
+            Role::Excluded => {
+                let (first, last) = (ports.first().max(limit.first()), ports.last().min(limit.last()));
+                Some(u64::from(last.checked_sub(first)?) + 1)
+            }
+        };
+        self.named_ranges()
+            .filter_map(|(name, ports, role)| Some((name, role, withheld(ports, role)?)))
+            .collect()
     }
 
     fn segments_of(&self, _kind: Kind) -> &Segments {
@@ -118,8 +132,12 @@ impl Allocations {
 }
 
 impl Ranges for Allocations {
-    fn static_ranges(&self, kind: Kind) -> Vec<(&str, Bands)> {
-        self.ranges_of(kind).static_ranges(kind)
+    fn withholding_ranges(&self, kind: Kind) -> Vec<(&str, Role, u64)> {
+        self.ranges_of(kind).withholding_ranges(kind)
+    }
+
+    fn supports(&self, kind: Kind) -> bool {
+        kind == Kind::Port || self.families.contains(family_of(kind))
     }
 
     fn segments_of(&self, kind: Kind) -> &Segments {

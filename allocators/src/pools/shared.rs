@@ -11,7 +11,7 @@ use crate::value::Key;
 impl Policy<'_> {
     /// The availability of the shared values. Returns `None` if there are none, or if a pool selects every Service.
     pub fn shared(&self, kind: Kind) -> Option<Availability> {
-        if self.pools.pool_for_every_service(kind).is_some() {
+        if !self.ledger.supports(kind) || self.pools.pool_for_every_service(kind).is_some() {
             return None;
         }
         let no_parts = Parts::default();
@@ -59,17 +59,15 @@ impl Pools {
             let values = self.availability_of(id, kind, ranges, now)?;
             let is_exclusive = self.definition(id).exclusive && is_foreign(id);
             let (count, causes) = if is_exclusive {
-                (values.usable - values.total_used(), "it is exclusive".to_owned())
+                (values.usable.saturating_sub(values.total_used()), "it is exclusive".to_owned())
             } else {
                 (values.withheld.count(), values.withheld.to_string())
             };
             Some((count, self.title(id), causes))
         });
-        let static_ranges = ranges.static_ranges(kind).into_iter().map(|(name, bands)| {
-            let (_, unallocated) = ranges.segments_of(kind).count(bands.all());
-            (unallocated, format!("NodePortRange {name}"), "it is StaticOnly".to_owned())
-        });
-        let (count, title, causes) = pools.chain(static_ranges).min_by_key(|(count, ..)| Reverse(*count))?;
+        let port_ranges = (ranges.withholding_ranges(kind).into_iter())
+            .map(|(name, role, count)| (count, format!("NodePortRange {name}"), format!("it is {role}")));
+        let (count, title, causes) = pools.chain(port_ranges).min_by_key(|(count, ..)| Reverse(*count))?;
         (count > 0).then(|| format!("{title} withholds the most, {count} ({causes})"))
     }
 }

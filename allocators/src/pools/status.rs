@@ -69,7 +69,8 @@ impl Pools {
         pools
     }
 
-    fn restore_unlisted(
+    /// Lets other values stand in for the cool-downs that the status of a pool counts, but does not list.
+    pub fn restore_unlisted(
         &mut self,
         object: &ServicePool,
         allocations: &Allocations,
@@ -96,6 +97,11 @@ impl Pools {
         Some(())
     }
 
+    /// Whether other values stand in for releases that the status of this pool omits.
+    pub fn omits_releases(&self, pool: &str) -> bool {
+        self.unlisted.keys().any(|(id, _)| self.name(*id) == pool)
+    }
+
     /// Records that any unallocated value of this kind in the pool may be cooling down, and counts `stand_ins` as doing so.
     pub(crate) fn assume_cooling(
         &mut self,
@@ -115,6 +121,7 @@ impl Pools {
     pub fn restore(&mut self, object: &ServicePool, allocations: &Allocations) {
         if let Some(status) = &object.status {
             self.restore_values(&status.cooling_down, |value| allocations.contains(value));
+            self.restore_ports(status.cooling_ports.clone());
         }
     }
 
@@ -140,7 +147,8 @@ impl Pools {
         let saved =
             self.cooling.iter().filter(|((owner, keeper), _)| [Some(*owner), Some(*keeper)].contains(&id));
         let releases = saved.flat_map(|((owner, _), cooling)| {
-            cooling.cooling_at(now).take(limit).map(move |release| (Some(*owner) != id, release))
+            let known = cooling.cooling_at(now).filter(|(.., release)| !release.is_assumed);
+            known.take(limit).map(move |release| (Some(*owner) != id, release))
         });
         let mut latest: Vec<_> = releases.collect();
         let age = |release: &Release| (Reverse(release.at), release.position);
@@ -183,9 +191,8 @@ impl Pools {
             .collect()
     }
 
-    /// Restores the record of what each released node port was used for. Call it after [`Self::restore`], with the saved result of
-    /// [`Self::cooling_ports`].
-    pub fn restore_ports(&mut self, ports: Vec<CoolingPort>) {
+    /// Restores the record of what each released node port was used for. The ports must already be cooling down.
+    pub(crate) fn restore_ports(&mut self, ports: Vec<CoolingPort>) {
         for CoolingPort { node_port, service, name, port, protocol } in ports {
             if let Ok(key) = node_port.try_into()
                 && let Some(release) = self.releases_mut(Kind::Port, key).get(Kind::Port, key).cloned()

@@ -39,7 +39,7 @@ pub enum Unavailable {
     /// The ranges that contain the value are not ready, or are being deleted.
     #[error("its range is not ready or is being deleted")]
     NotReady,
-    /// The value is excluded, or in no range.
+    /// The value is excluded, in no range, or of an IP family that the cluster lacks.
     #[error("outside the usable ranges")]
     OutOfRange,
     /// A load balancer pool lists the address, but never assigns it for this reason.
@@ -59,12 +59,11 @@ impl Policy<'_> {
     /// Like [`Self::why_unavailable`], but only for the causes that apply to a whole run of values.
     pub fn why_closed(&self, value: Value) -> Option<Unavailable> {
         let (pools, (kind, key)) = (self.pools, value.kind_and_key());
-        match (self.ledger.segments_of(kind).mode(key), pools.confining_pool(kind)) {
+        let mode = self.ledger.segments_of(kind).mode(key).filter(|_| self.ledger.supports(kind));
+        match (mode, pools.pool_confining(kind, pools.pool_at(kind, key))) {
             (None, _) => Some(Unavailable::OutOfRange),
             (Some(Mode::NotReady), _) => Some(Unavailable::NotReady),
-            (_, Some(id)) if pools.is_confined(id, pools.pool_at(kind, key)) => {
-                Some(Unavailable::Confined(pools.name(id).to_owned()))
-            }
+            (_, Some(id)) => Some(Unavailable::Confined(pools.name(id).to_owned())),
             _ => pools.why_uncertain(value, self.now),
         }
     }
@@ -107,6 +106,17 @@ impl Pools {
             .filter(|id| self.definition(*id).has(kind))
             .take_while(|id| !self.allows_fallback(*id));
         strict.find(|id| self.definition(*id).selects_every_service())
+    }
+
+    /// The pool that keeps every Service from the values of `pool`, or from those outside all pools.
+    pub(super) fn pool_confining(&self, kind: Kind, pool: Option<PoolId>) -> Option<PoolId> {
+        self.confining_pool(kind).filter(|confining| self.is_confined(*confining, pool))
+    }
+
+    /// [`Unavailable::Confined`], if that applies to the values of the pool `name`.
+    pub fn why_confined(&self, name: &str, kind: Kind) -> Option<Unavailable> {
+        let confining = self.pool_confining(kind, Some(self.id_of(name)?))?;
+        Some(Unavailable::Confined(self.name(confining).to_owned()))
     }
 
     /// Whether the `confining` pool keeps every Service from the values of `pool`, or from those outside all pools.

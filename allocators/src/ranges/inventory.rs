@@ -52,7 +52,8 @@ impl<'a> Inventory<'a> {
     pub fn new(objects: &'a Objects, node_ports: &[NodePort], options: &'a ReportOptions) -> Self {
         let ports =
             PortLedger::effective(options.node_ports, &objects.port_ranges, PortSharing::WithinService);
-        let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
+        let families = objects.cidrs.iter().find_map(ClusterFamilies::defined_by);
+        let mut allocations = Allocations::new(families.unwrap_or(ClusterFamilies::dual(Family::V4)), ports);
 
         allocations.addresses.set_service_cidrs(&objects.cidrs);
         let (mut cidrs, mut staying) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());

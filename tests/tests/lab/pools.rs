@@ -67,6 +67,41 @@ async fn cool_downs_survive_a_restart() {
     lab.stop().await.unwrap();
 }
 
+/// A webhook that keeps running still enforces them.
+#[tokio::test]
+async fn the_cool_downs_that_the_status_omits_are_still_counted_after_a_restart() {
+    let data = tempfile::tempdir().unwrap();
+    let directory = data.path().to_string_lossy().into_owned();
+    let flags = ["--controllers", "service-pool-controller", "--data-dir", &directory];
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/24"], "30000-30999", &flags).await.unwrap();
+    let spec = json!({"coolDownSeconds": 3600, "nodePorts": [{"firstPort": 30000, "lastPort": 30599}]});
+    assert_eq!(lab.client.call("POST", POOLS, &pool("gold", &spec)).await.unwrap().0, 201);
+    let path = format!("{POOLS}/gold");
+    until(&lab, &path, |pool| pool["status"]["conditions"].is_array()).await;
+    let ports: Vec<_> = (1..=600).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
+    assert_eq!(lab.create("web", &json!({"type": "NodePort", "ports": ports})).await.unwrap().0, 201);
+    assert_eq!(lab.delete("web").await.unwrap().0, 200);
+    until(&lab, &path, |pool| pool["status"]["coolingDown"].is_array()).await;
+
+    let lab = lab.restart().await.unwrap();
+    let witness = pool("witness", &json!({"addresses": ["10.96.0.128/28"]}));
+    assert_eq!(lab.client.call("POST", POOLS, &witness).await.unwrap().0, 201);
+    until(&lab, &format!("{POOLS}/witness"), |pool| pool["status"]["conditions"].is_array()).await;
+    assert_eq!(
+        lab.client.call("PATCH", &path, &json!({"spec": {"addresses": ["10.96.0.64/28"]}})).await.unwrap().0,
+        200
+    );
+    let status = until(&lab, &path, |pool| pool["status"]["ipv4"].is_object()).await["status"].take();
+    assert_eq!(
+        status["nodePorts"],
+        json!({"lower": {"free": 0, "used": 0}, "upper": {"free": 0, "used": 0}})
+    );
+    assert!(
+        status["coolingDown"].as_array().unwrap().iter().all(|cooling| cooling["service"] == "default/web")
+    );
+    lab.stop().await.unwrap();
+}
+
 #[tokio::test]
 async fn overlapping_and_out_of_range_pools_report_a_condition() {
     let flags = ["--leader-elect=false", "--controllers=service-pool-controller"];

@@ -8,6 +8,7 @@
 //! | If the Service has no pool or its pool allows fallback, any value that is cooling down for it | `reuse` |
 //! | On the same condition, a free value of the shared ranges | `free` |
 //! | A value that the API server has probably *leaked*: allocated for a failed request and not freed | `reuse` |
+//! | For a system Service, a free value of an exclusive pool | `free` |
 //!
 //! If no value is available, `shortage` explains why.
 //!
@@ -172,7 +173,10 @@ impl<'a, R: Rng> Chooser<'a, R> {
             }
             self.record_shortage(shortage);
         }
-        let chosen = self.choose_from_shared_ranges(wanted, &skip_lists);
+        let mut chosen = self.choose_from_shared_ranges(wanted, &skip_lists);
+        if chosen.is_none() && self.share == Share::WHOLE && self.selection.is_system(&self.service) {
+            chosen = skip_lists.iter().find_map(|skip| self.free_shared_value(wanted, skip, |_| true));
+        }
         if chosen.is_none()
             && let Some(shortage) = self.range_shortage(wanted)
         {

@@ -305,6 +305,12 @@ impl Model {
 
     /// The unallocated ports that a pool hands out and that are not withheld.
     fn free_ports(&self, pool: &ModelPool) -> Vec<u16> {
+        // No Service gets past a pool that selects all of them, unless that pool or one before it allows fallback.
+        let mut before =
+            self.pools.iter().take_while(|other| other.name != pool.name && !other.allows_fallback);
+        if before.any(|other| other.tier.is_none()) {
+            return Vec::new();
+        }
         let is_free = |port: &u16| {
             self.listing(*port).next().is_some_and(|first| first.name == pool.name)
                 && !self.is_allocated(*port)

@@ -39,18 +39,53 @@ fn the_shared_count_is_what_services_without_a_pool_get_and_the_rejection_names_
     assert_eq!(cluster.policy().shared(Kind::Port).unwrap().level(Level::Normal), Level::Full);
 }
 
-#[test]
-fn a_rejection_names_a_range_that_is_allocated_only_on_request() {
+#[rstest]
+fn a_rejection_names_a_range_that_is_not_allocated_automatically(
+    #[values(Role::StaticOnly, Role::Excluded)] role: Role,
+) {
     let mut cluster = Cluster::new(&[]);
-    cluster.ledger.ports.set_range(
-        "fixed",
-        NodePortRange::new(30000, 30059).unwrap(),
-        Role::StaticOnly,
-        None,
-    );
+    cluster.ledger.ports.set_range("fixed", NodePortRange::new(30000, 30059).unwrap(), role, None);
     assert_eq!(cluster.policy().shared(Kind::Port).unwrap().usable, 4);
     let (_, rejection) = fill_shared_ports(&mut cluster);
     assert!(rejection.contains("NodePortRange fixed withholds the most, 60"), "{rejection}");
+}
+
+#[test]
+fn a_pool_behind_a_strict_pool_for_every_service_has_no_free_value() {
+    let all =
+        pool("all", json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}], "fallback": "Forbidden"}));
+    let mut cluster = Cluster::new(&[all, team("gold", 30010, 30019, &json!({}))]);
+    let spec = json!({"ports": [{"port": 80, "protocol": "TCP", "nodePort": 30010}]});
+    assert!(cluster.create("web", spec).unwrap_err().contains("forbids fallback"));
+    assert_eq!(cluster.counts("gold", Kind::Port).total_free(), 0);
+    assert_eq!(cluster.pools.why_confined("gold", Kind::Port), Some(Unavailable::Confined("all".to_owned())));
+}
+
+#[test]
+fn no_address_is_free_in_a_family_that_the_cluster_lacks() {
+    let mut cluster = Cluster::new(&[pool(
+        "six",
+        json!({"addresses": ["fd00::/124"], "serviceSelector": {"matchLabels": {"a": "b"}}}),
+    )]);
+    let net = "fd00::/120".parse().unwrap();
+    cluster.ledger.addresses.set_range("six", &[net], RangeState::Ready).unwrap();
+    let policy = cluster.policy();
+    assert_eq!(policy.why_unavailable(Value::parse("fd00::50").unwrap()), Some(Unavailable::OutOfRange));
+    assert_eq!(policy.availability_in_cidr("fd00::/120".parse().unwrap()).total_free(), 0);
+    assert_eq!(cluster.counts("six", Kind::V6).total_free(), 0);
+    assert!(policy.shared(Kind::V6).is_none());
+}
+
+#[test]
+fn a_range_too_large_to_count_is_described() {
+    let reservations = json!([{"address": "fd00::5", "namespace": "a", "name": "b"}]);
+    let mut cluster =
+        Cluster::new(&[pool("all", json!({"addresses": ["::/0"], "reservations": reservations}))]);
+    cluster.ledger.families = ClusterFamilies::dual(Family::V4);
+    for net in ["fd00::/64", "fd01::/64"] {
+        cluster.ledger.addresses.set_range(net, &[net.parse().unwrap()], RangeState::Ready).unwrap();
+    }
+    assert!(cluster.counts("all", Kind::V6).describe("all", Kind::V6, "").contains("free"));
 }
 
 #[rstest]

@@ -100,6 +100,8 @@ fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage) -> DesiredCon
         _ if !faults.is_empty() => ("Faulty", faults.join("; ")),
         Some((Kind::V4 | Kind::V6, _)) if !cache.knows_addresses() => ("AddressesUnsupported",
             "spec.addresses is ignored: it needs the ServiceCIDR API of Kubernetes 1.33 or later; node ports are unaffected".to_owned()),
+        Some((kind, _)) if let Some(cause) = cache.pool_state().why_confined(name, *kind) => ("OutsideOfRanges",
+            format!("the pool's {} are {cause}; give that pool a lower priority", kind.noun())),
         Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside_ranges_suffix(cache, name))),
         None => ("InUse", format!("the pool is in use{}", outside_ranges_suffix(cache, name))),
     };

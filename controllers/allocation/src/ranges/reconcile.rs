@@ -91,6 +91,7 @@ impl RangeController {
         let now = Timestamp::now();
         let planned = self.ledger.with(|cache| {
             cache.count_users();
+            cache.restore_unlisted(now.as_second());
             cache.tracker.pools.advance(now.as_second(), &cache.tracker.ledger);
             cache.index_violations(now.as_second());
             let pool = cache.pools().get(name)?;

@@ -147,7 +147,7 @@ impl CidrController {
         self.set_condition(attempt, cidr, &plan::blocked(parents)).await?;
         // The ServiceCIDR is being deleted. `is_terminating` is true only once its Ready condition says so.
         if !cidr.is_terminating() {
-            attempt.emit(in_use(cidr, &plan::holders(parents)));
+            attempt.emit(in_use(cidr));
         }
         Ok(())
     }
@@ -212,8 +212,8 @@ pub(crate) fn finalizer_error(error: &kube::Error) -> RequestError {
     }
 }
 
-/// The Event about a ServiceCIDR whose deletion is blocked by allocated addresses. `holders` describes those addresses and their Services.
-pub(crate) fn in_use(cidr: &ServiceCidr, holders: &str) -> ObjectEvent {
+/// The Event about a ServiceCIDR whose deletion is blocked by allocated addresses. It is in the namespace `default`, so it names no Service.
+pub(crate) fn in_use(cidr: &ServiceCidr) -> ObjectEvent {
     ObjectEvent {
         kind: "ServiceCIDR".into(),
         api_version: "networking.k8s.io/v1".into(),
@@ -222,8 +222,6 @@ pub(crate) fn in_use(cidr: &ServiceCidr, holders: &str) -> ObjectEvent {
         uid: Uid::from(cidr.metadata.uid.as_deref().unwrap_or_default()),
         warning: true,
         reason: "ServiceCIDRInUse",
-        message: format!(
-            "The ServiceCIDR will be deleted when no allocated address depends on it: it still contains {holders}"
-        ),
+        message: "The ServiceCIDR will be deleted when no allocated address depends on it; its Ready condition names the Services".into(),
     }
 }

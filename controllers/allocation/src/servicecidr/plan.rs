@@ -85,7 +85,7 @@ pub(crate) fn blocked(parents: &[Parent]) -> Ready {
 
 /// The number of addresses that depend on a range, and the names of the first few Services that have those addresses.
 #[must_use]
-pub(crate) fn holders(parents: &[Parent]) -> String {
+fn holders(parents: &[Parent]) -> String {
     let names: BTreeSet<&Parent> = parents.iter().collect();
     let named: Vec<String> = names
         .iter()

@@ -10,7 +10,7 @@ use service_allocators::plan::PriorAllocations;
 use service_allocators::pools::{Hints, UnmetRequirement, Value};
 use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{
-    AddressLedger, AllocationTracker, ClusterFamilies, Family, NodePortRange, RangeState,
+    AddressLedger, AllocationTracker, ClusterFamilies, Family, NodePortRange, RangeState, ServiceKey,
 };
 use service_api::crds::{Role, ServicePool};
 use service_api::service::{self, spec_of};
@@ -22,7 +22,7 @@ use crate::explain::pools::has_placeholder;
 use crate::explain::related::Key;
 use crate::explain::snapshot::record_values;
 use crate::explain::{Kind, Snapshot, claims};
-use crate::installed::ServerRange;
+use crate::installed::{ServerRange, Source};
 use crate::words::listed;
 
 /// The ranges that are assumed for a cluster whose ServiceCIDRs are unknown. The IPv4 range is kubeadm's default.
@@ -46,17 +46,16 @@ pub(crate) struct Rejection {
     pub(crate) reason: String,
     /// Whether the update changes an immutable field.
     is_immutable: bool,
-    /// The assumed node port range, if the Service would be admitted in a wider one.
-    pub(crate) assumed_range: Option<NodePortRange>,
+    /// Why the cluster may admit the Service after all.
+    pub(crate) doubt: Option<String>,
 }
 
 impl Rejection {
     pub(crate) fn finding(&self) -> Finding {
-        let finding = match self.assumed_range {
-            Some(range) => Code::Rejected.warning(format!(
-                "The Service may be rejected: {} (the node port range {range} is assumed; set --service-node-port-range if the cluster differs)",
-                self.reason
-            )),
+        let finding = match &self.doubt {
+            Some(doubt) => {
+                Code::Rejected.warning(format!("The Service may be rejected: {} ({doubt})", self.reason))
+            }
             None => rejection("Service", &self.reason),
         };
         match self.refusal {
@@ -158,13 +157,35 @@ impl Admission {
         new: &Service,
         old: Option<&Service>,
     ) -> Rejection {
-        let mut assumed_range = None;
-        if self.server_range.is_guess() {
+        let mut doubt = (refusal.shortage())
+            .and_then(|shortage| shortage.pools.iter().find(|pool| self.tracker.pools.omits_releases(pool)))
+            .map(|pool| {
+                format!(
+                    "the status of ServicePool {pool} omits older releases, which may be this Service's own"
+                )
+            });
+        let enforcer = &snapshot.related.enforcer;
+        let is_left_to_server =
+            *enforcer != Enforcer::Server && enforcer.exemption(&ServiceKey::of(new)).is_some();
+        let has_port_ranges =
+            self.tracker.ledger.ports.named_ranges().any(|(.., role)| role != Role::Dynamic);
+        if is_left_to_server && has_port_ranges && matches!(refusal, Refusal::NoFreeValue { .. }) {
+            doubt = Some("the API server ignores NodePortRanges for this Service".to_owned());
+        }
+        // The webhook applies its range only to the ports that it chooses, and leaves a requested port to the API server.
+        let is_unenforced =
+            matches!((&self.server_range.source, &refusal), (Source::Webhook(_), Refusal::Invalid(_)));
+        if self.server_range.is_guess() || is_unenforced {
             let assumed = self.tracker.ledger.ports.clone();
             self.tracker.ledger.ports.set_range(DEFAULT_RANGE, NodePortRange::ALL, Role::Dynamic, None);
             self.tracker.ledger.ports.set_limit(None);
             match self.plan(snapshot, new, old) {
-                Ok(_) => assumed_range = Some(self.server_range.ports),
+                Ok(_) => {
+                    doubt = Some(format!(
+                        "the node port range {} is assumed; set --service-node-port-range if the cluster differs",
+                        self.server_range.ports
+                    ));
+                }
                 Err(certain) => refusal = certain,
             }
             self.tracker.ledger.ports = assumed;
@@ -180,7 +201,7 @@ impl Admission {
             service::validate_update(&new, old).len() > service::validate_create(&new).len()
         });
         let reason = if taken.is_empty() { refusal.to_string() } else { format!("{refusal} ({taken})") };
-        Rejection { refusal, reason, is_immutable, assumed_range }
+        Rejection { refusal, reason, is_immutable, doubt }
     }
 
     /// If the cluster's ServiceCIDRs are unknown, assumes that the cluster has the IP families and addresses that the Service requests.

@@ -155,9 +155,6 @@ impl ServiceIndex {
             tracing::warn!(nodeportrange = name, "a stored range has no ports");
         }
         self.live.set_pools(&pools);
-        for status in pools.into_iter().filter_map(|pool| pool.status) {
-            self.live.pools.restore_ports(status.cooling_ports);
-        }
         for fault in self.live.new_faults() {
             tracing::warn!(servicepool = fault.pool, "{}", fault.text);
         }

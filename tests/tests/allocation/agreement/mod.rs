@@ -13,6 +13,10 @@
 //! | With the controller, a full pool or a missing required pool leaves the Service pending | It acts after the Service is stored, and reports the rule in an Event |
 //! | With the controller, the warnings of an update are not compared | An Event describes the Service, and is not repeated for each request |
 //! | With the controller, ports that have one number share a node port after an update too | It sees only the stored Service, so it fills that in as for a create |
+//! | With the controller, a create that requests one node port gets a warning if another port takes an untied reservation | It cannot tell a create from an update, which gets that warning too |
+//! | With the controller, one update can move a node port to or from the health check, also to make a full pool suffice | It chooses after the update has released the port |
+//! | With the controller, a system Service gets no warning when it falls back | The Events report violations, and this is none |
+//! | With the controller, a mistake in a requested value comes before the lack of another value | The server checks the request before the controller chooses |
 //! | If one value is taken and another cannot be chosen, the webhook rejects the second, and warns about the first | Only kube-apiserver knows for certain that a value is taken, and it runs later |
 //! | For an update, `check` may give more warnings | It also describes the values that the Service keeps |
 //! | `check` gives no warning about the holder of a value | Its rejection names the holder |
@@ -109,14 +113,25 @@ impl Trial {
         let (response, is_pending) = self.with_controller.send_and_await_controller(request).await;
         let by_controller = outcome(&response);
         self.requests += 1;
+        let has_moved_port = response.result.as_ref().is_ok_and(|stored| {
+            request.moves_health_check_port(stored)
+                || (by_webhook.cannot_choose() && request.reuses_released_port(stored))
+        });
         for (decider, seen, agrees) in [
             ("the lab", &by_lab, by_lab.agrees(&by_webhook)),
             ("check", &by_check, by_check.agrees_as_check(&by_webhook, request)),
-            ("the controller", &by_controller, by_controller.agrees_as_controller(&by_webhook, request)),
+            (
+                "the controller",
+                &by_controller,
+                has_moved_port || by_controller.agrees_as_controller(&by_webhook, request),
+            ),
         ] {
             if !agrees {
                 self.report(request, decider, seen, &by_webhook);
             }
+        }
+        if has_moved_port {
+            return false;
         }
         if let Ok(stored) = &response.result {
             let copy = self.lab.send(&request.with_values_of(stored)).await.result;

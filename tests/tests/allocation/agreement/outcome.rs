@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::Value;
 use service_allocators::ServiceKey;
-use service_allocators::pools::{self, Pools, fields_of, values_of};
+use service_allocators::pools::{self, Kind, Pools, fields_of, values_of};
 
 use super::script::Request;
 
@@ -28,7 +28,7 @@ const RULES: [(&str, &str); 14] = [
 ];
 
 /// The kind of a warning. The API server's own warnings have none.
-const WARNINGS: [(&str, &str); 14] = [
+const WARNINGS: [(&str, &str); 16] = [
     ("is already used by", HOLDER),
     ("NodePortOfAnother", "taken"),
     ("require-pool", "a pool is required"),
@@ -37,6 +37,8 @@ const WARNINGS: [(&str, &str); 14] = [
     ("the reservation of", "unused reservation"),
     ("matches its reservations", "unused reservation"),
     ("allows fallback", "fallback"),
+    (" has no free ", "fallback"),
+    (" has no usable ", "fallback"),
     ("is reserved for", "reserved"),
     ("is cooling down", "cooling down"),
     ("is exclusive to other Services", "exclusive"),
@@ -82,15 +84,26 @@ impl Outcome {
         };
         // The webhook warns before the API server rejects a request, so only the warning about the rejection itself counts.
         let warnings = response.warnings.iter().filter_map(|warning| classify(&WARNINGS, warning));
-        let warnings = warnings.filter(|kind| result.is_ok() || *kind == HOLDER).collect();
+        let mut warnings: BTreeSet<_> = warnings.filter(|kind| result.is_ok() || *kind == HOLDER).collect();
+        // The random value of a fallback may lie in a part of the pool that belongs to another pool, and is then not outside it.
+        if response.warnings.iter().any(|warning| warning.contains(" belongs to ServicePool ")) {
+            warnings.remove("outside the pool");
+        }
         let messages = response.warnings.iter().chain(response.result.as_ref().err()).cloned().collect();
         Self { result, warnings, messages }
     }
 
     fn has_result_of(&self, webhook: &Self) -> bool {
-        let is = |outcome: &Self, rule: &str| outcome.result.as_ref().is_err_and(|refused| refused == rule);
         self.result == webhook.result
-            || (is(self, "taken") && is(webhook, "no value is free") && webhook.warnings.contains(HOLDER))
+            || (self.is_rejected_as("taken") && webhook.cannot_choose() && webhook.warnings.contains(HOLDER))
+    }
+
+    fn is_rejected_as(&self, rule: &str) -> bool {
+        self.result.as_ref().is_err_and(|refused| refused == rule)
+    }
+
+    pub(super) fn cannot_choose(&self) -> bool {
+        self.is_rejected_as("no value is free") || self.is_rejected_as("the reserved value is taken")
     }
 
     pub(super) fn agrees(&self, other: &Self) -> bool {
@@ -103,9 +116,21 @@ impl Outcome {
     }
 
     pub(super) fn agrees_as_controller(&self, other: &Self, request: &Request) -> bool {
+        if self.result.is_err() && other.cannot_choose() {
+            return true;
+        }
+        let requests_port = values(&request.new).iter().any(|value| value.kind() == Kind::Port);
+        let may_differ = |kind: &&str| match *kind {
+            "ambiguous reservation" => requests_port && !other.warnings.contains(kind),
+            "fallback" => request.namespace() == "kube-system" && other.warnings.contains(kind),
+            _ => false,
+        };
         match request.old {
             Some(_) => self.has_result_of(other) || self.only_shares_more_than(other),
-            None => self.agrees(other),
+            None => {
+                self.has_result_of(other)
+                    && self.warnings.symmetric_difference(&other.warnings).all(may_differ)
+            }
         }
     }
 
@@ -121,7 +146,7 @@ impl Outcome {
         };
         match &other.result {
             Ok(others) => others.len() > own.len() && rest(others) == rest(own),
-            Err(rule) => rule == "no value is free",
+            Err(_) => other.cannot_choose(),
         }
     }
 }

@@ -28,6 +28,24 @@ impl Request {
         self.new["metadata"]["name"].as_str().unwrap()
     }
 
+    /// Whether the health check of `stored` has the node port that a port had before, or the other way round.
+    pub(super) fn moves_health_check_port(&self, stored: &Value) -> bool {
+        let moves = |from: &Value, to: &Value| {
+            let health_check = &from["spec"]["healthCheckNodePort"];
+            let mut ports = to["spec"]["ports"].as_array().into_iter().flatten();
+            !health_check.is_null() && ports.any(|port| port["nodePort"] == *health_check)
+        };
+        self.old.as_ref().is_some_and(|old| moves(old, stored) || moves(stored, old))
+    }
+
+    /// Whether a port of `stored` has the node port that a port of another name had before.
+    pub(super) fn reuses_released_port(&self, stored: &Value) -> bool {
+        let ports = |service: &Value| service["spec"]["ports"].as_array().cloned().unwrap_or_default();
+        self.old.iter().flat_map(ports).filter(|old| !old["nodePort"].is_null()).any(|old| {
+            ports(stored).iter().any(|new| new["nodePort"] == old["nodePort"] && new["name"] != old["name"])
+        })
+    }
+
     /// The same request, for exactly the values that another server has stored.
     pub(super) fn with_values_of(&self, stored: &Value) -> Self {
         let mut new = self.new.clone();
@@ -129,6 +147,12 @@ impl Script {
                 objects.push(self.pool(name, spec));
             }
         }
+        // This leaves no address to a Service without a pool. The pool `gold` would take all of its members.
+        if self.chance(0.35) && objects.iter().all(|object| object["metadata"]["name"] != "gold") {
+            let spec = json!({"serviceSelector": {"matchLabels": {"tier": "gold"}}, "priority": -20, "exclusive": true,
+                "addresses": ["0.0.0.0/0"]});
+            objects.push(own_object("ServicePool", "rest", &spec));
+        }
         objects
     }
 
@@ -158,7 +182,9 @@ impl Script {
             }
         }
         if self.chance(0.3) {
-            addresses.push(format!("fd00:96::{:x}/125", 8 * self.rng.random_range(1..4)));
+            // Each of the first three pools has its own, so that its members can get a cluster IP when `views` requests a node port.
+            let own = ["red", "gold", "blue"].iter().position(|first| *first == name);
+            addresses.extend(own.map(|number| format!("fd00:96::{:x}/125", 8 * (number + 1))));
         }
         if addresses.is_empty() || self.chance(0.8) {
             let span = self.span();

@@ -154,19 +154,24 @@ impl Views {
 
 /// Whether one of these new Services gets the value if it requests it.
 async fn is_granted(lab: &Lab, value: Value, services: &[Json]) -> bool {
-    for service in services {
-        let mut new = service.clone();
-        new["spec"] = match value {
-            Value::Address(address) => json!({"clusterIP": address, "ports": [{"port": 80}]}),
-            // The Service also needs a cluster IP, and only IPv4 addresses run out.
-            Value::Port(port) => {
-                json!({"type": "NodePort", "ipFamilies": ["IPv6"], "ports": [{"port": 80, "nodePort": port}]})
+    let specs = match value {
+        Value::Address(address) => vec![json!({"clusterIP": address, "ports": [{"port": 80}]})],
+        // The Service also needs a cluster IP, and its pool may have none left of one family.
+        Value::Port(port) => ["IPv6", "IPv4"]
+            .map(|family| json!({"type": "NodePort", "ipFamilies": [family], "ports": [{"port": 80, "nodePort": port}]}))
+            .into(),
+    };
+    'services: for service in services {
+        for spec in &specs {
+            let mut new = service.clone();
+            new["spec"] = spec.clone();
+            match lab.dry_run(&Request { new, old: None }).await.result {
+                Ok(_) => return true,
+                Err(message) if message.contains("failed to allocate a ") => {}
+                Err(_) => continue 'services,
             }
-        };
-        match lab.dry_run(&Request { new, old: None }).await.result {
-            Ok(_) => return true,
-            Err(message) => assert!(!message.contains("failed to allocate a "), "{message}"),
         }
+        panic!("{service} can get no cluster IP");
     }
     false
 }

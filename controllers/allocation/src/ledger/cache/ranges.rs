@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use kube::ResourceExt as _;
-use service_allocators::pools::{Value, have_same_rules};
+use service_allocators::pools::{Seconds, Value, have_same_rules};
 use service_allocators::port::DEFAULT_RANGE;
-use service_allocators::{ClusterFamilies, Family, NodePortRange};
+use service_allocators::{ClusterFamilies, NodePortRange};
 use service_api::crds::{self, Role, ServicePool};
 
 use super::{LedgerCache, Mode};
-
-/// The ServiceCIDR that defines the IP families of the cluster, as in Kubernetes.
-const DEFAULT_CIDR: &str = "kubernetes";
 
 #[derive(Debug)]
 pub(super) struct Ranges {
@@ -21,11 +18,18 @@ pub(super) struct Ranges {
     cidrs: BTreeMap<String, ServiceCIDR>,
     ports: BTreeMap<String, crds::NodePortRange>,
     pools: BTreeMap<String, ServicePool>,
+    has_restored_unlisted: bool,
 }
 
 impl Ranges {
     pub(super) const fn new(configured_ports: NodePortRange) -> Self {
-        Self { configured_ports, cidrs: BTreeMap::new(), ports: BTreeMap::new(), pools: BTreeMap::new() }
+        Self {
+            configured_ports,
+            cidrs: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            pools: BTreeMap::new(),
+            has_restored_unlisted: false,
+        }
     }
 }
 
@@ -33,6 +37,16 @@ impl LedgerCache {
     /// ServiceCIDRs by name.
     pub(crate) fn cidrs(&self) -> &BTreeMap<String, ServiceCIDR> {
         &self.ranges.cidrs
+    }
+
+    /// Takes over the number of cool-downs that the pools' status counts but does not list, because the webhook still enforces them. Only
+    /// the first call does anything, so it must follow the first lists and precede the first write of a status.
+    pub(crate) fn restore_unlisted(&mut self, now: Seconds) {
+        if !std::mem::replace(&mut self.ranges.has_restored_unlisted, true) {
+            for pool in self.ranges.pools.values() {
+                self.tracker.pools.restore_unlisted(pool, &self.tracker.ledger, now);
+            }
+        }
     }
 
     pub(crate) fn set_cidr(&mut self, cidr: &ServiceCIDR) {
@@ -51,16 +65,8 @@ impl LedgerCache {
 
     fn store_cidr(&mut self, cidr: &ServiceCIDR) {
         let name = cidr.metadata.name.as_deref().unwrap_or_default();
-        let nets = cidr.spec.as_ref().and_then(|s| s.cidrs.as_deref()).unwrap_or_default();
-        let family = |text: &String| text.parse::<ipnet::IpNet>().ok().map(|net| Family::of(net.addr()));
-        if name == DEFAULT_CIDR
-            && let Some(primary) = nets.first().and_then(family)
-        {
-            self.tracker.ledger.families = if nets.len() > 1 {
-                ClusterFamilies::dual(primary)
-            } else {
-                ClusterFamilies::single(primary)
-            };
+        if let Some(families) = ClusterFamilies::defined_by(cidr) {
+            self.tracker.ledger.families = families;
         }
         self.ranges.cidrs.insert(name.to_owned(), cidr.clone());
     }
@@ -140,7 +146,6 @@ impl LedgerCache {
         let mut have_rules_changed = false;
         for pool in pools {
             if let Some(status) = &pool.status {
-                self.tracker.pools.restore_ports(status.cooling_ports.clone());
                 // A value that the status saves may belong to another pool by now.
                 let cooling = status.cooling_down.iter().filter_map(|saved| Value::parse(&saved.value));
                 self.changes.note_pools(cooling.flat_map(|value| self.tracker.pools.accounting_for(value)));

@@ -397,6 +397,14 @@ fn a_strict_pool_is_a_problem_only_outside_the_known_ranges(
     assert_eq!(found.first().map(|found| found.severity.to_string()).as_deref(), expected, "{found:#?}");
 }
 
+#[test]
+fn the_webhook_does_not_enforce_its_range_on_a_requested_port() {
+    let service =
+        edited(&[SERVICE], &["spec: { => spec: {type: NodePort, ", "port: 80 => port: 80, nodePort: 8443"]);
+    let found = findings_with_code(&[&service, DEPLOYMENT, &webhook("webhook")].join("\n"), &["Rejected"]);
+    assert!(found[0].message.starts_with("The Service may be rejected"), "{found:#?}");
+}
+
 /// A Deployment that is named like the webhook's, with the node ports 20000-22767.
 fn webhook(subcommand: &str) -> String {
     format!(

@@ -44,7 +44,7 @@ impl Snapshot {
     pub(crate) fn tracker(&self, server_range: &ServerRange) -> AllocationTracker {
         let ports = PortLedger::effective(server_range.ports, &self.port_ranges, PortSharing::WithinService);
         let mut tracker =
-            AllocationTracker::new(self.families().unwrap_or(ClusterFamilies::single(Family::V4)), ports);
+            AllocationTracker::new(self.families().unwrap_or(ClusterFamilies::dual(Family::V4)), ports);
         // An invalid ServiceCIDR provides no addresses.
         tracker.ledger.addresses.set_service_cidrs(&self.cidrs);
         for (_, service) in self.accepted_services() {

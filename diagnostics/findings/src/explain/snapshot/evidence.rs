@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
+use service_allocators::ClusterFamilies;
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, condition, is_load_balancer};
-use service_allocators::port::DEFAULT_RANGE;
-use service_allocators::{ClusterFamilies, Family};
 use service_client::text::Text;
 use service_endpoints::objects::{NamedPort, Pod, Service, SliceManager};
 
@@ -122,10 +121,7 @@ impl Snapshot {
 
     /// The cluster's IP families, from its default ServiceCIDR.
     pub(crate) fn families(&self) -> Option<ClusterFamilies> {
-        let cidr = self.cidrs.iter().find(|cidr| cidr.metadata.name.as_deref() == Some(DEFAULT_RANGE))?;
-        let nets = cidr.spec.as_ref()?.cidrs.as_ref()?;
-        let primary = Family::of(nets.first()?.parse::<ipnet::IpNet>().ok()?.addr());
-        Some(if nets.len() > 1 { ClusterFamilies::dual(primary) } else { ClusterFamilies::single(primary) })
+        self.cidrs.iter().find_map(ClusterFamilies::defined_by)
     }
 
     /// The labels of a namespace, for matching ServicePools. Returns `None` if the labels are unknown and a pool has a namespace selector.

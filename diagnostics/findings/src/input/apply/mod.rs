@@ -199,7 +199,7 @@ fn admit_services(
                 // The other warnings are about the stored Service, and have findings of their own.
                 for warning in warnings
                     .iter()
-                    .filter(|warning| snapshot.is_from_server && warning.event_reason().is_some())
+                    .filter(|warning| snapshot.is_from_server && warning.is_transient())
                     .collect::<Vec<_>>()
                 {
                     snapshot.related.report(
@@ -225,7 +225,7 @@ fn admit_services(
                 continue;
             }
             Err(rejected) => {
-                let verb = if rejected.assumed_range.is_some() { "may" } else { "would" };
+                let verb = if rejected.doubt.is_some() { "may" } else { "would" };
                 applied
                     .notes
                     .push(format!("Service {}/{} {verb} be rejected: {}", key.0, key.1, rejected.reason));

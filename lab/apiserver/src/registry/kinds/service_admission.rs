@@ -57,17 +57,15 @@ pub(crate) fn choose_missing(
 pub(super) fn error(refusal: Refusal, new: &Service, old: Option<&Service>) -> ApiError {
     let (name, new) =
         (new.metadata.name.as_deref().unwrap_or_default(), admission::prepared(new, old, false));
+    let mistakes = deferred::ignore_missing_values(
+        old.map_or_else(|| service::validate_create(&new), |old| service::validate_update(&new, old)),
+    );
     let errors = match refusal {
         Refusal::Invalid(errors) => errors,
-        Refusal::NoFreeValue { message, .. } => {
-            let errors =
-                old.map_or_else(|| service::validate_create(&new), |old| service::validate_update(&new, old));
-            let errors = deferred::ignore_missing_values(errors);
-            if errors.is_empty() {
-                return ApiError::internal(&message);
-            }
-            errors
-        }
+        Refusal::NoFreeValue { message, .. } if mistakes.is_empty() => return ApiError::internal(&message),
+        Refusal::NoFreeValue { .. } => mistakes,
+        // A change of an immutable field never reaches the webhook.
+        Refusal::Forbidden(_) if old.is_some() && !mistakes.is_empty() => mistakes,
         refusal => match refusal.value() {
             Some(value) => vec![invalid_value(&new, value, refusal.to_string())].into(),
             None => return status::forbidden("", "services", name, &refusal.to_string()).into(),
