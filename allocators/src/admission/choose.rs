@@ -110,9 +110,11 @@ impl Request<'_> {
 
         // When kube-apiserver refuses one address of a dual-stack Service, it can leak the other, so that must not be a pool's.
         let is_unavailable = |value: &Value| matches!(value, Value::Address(address) if ledger.addresses.check(*address).is_err());
+        let pools = &self.tracker.pools;
+        let is_of_a_pool =
+            |value: &Value| pools.pool_of(*value).is_some() || pools.reserved_for(*value).is_some();
         admitted.requests_taken_address =
-            addresses.iter().any(|value| self.tracker.pools.pool_of(*value).is_some())
-                && super::added(self.new, self.old).iter().any(is_unavailable);
+            addresses.iter().any(is_of_a_pool) && super::added(self.new, self.old).iter().any(is_unavailable);
         // In a dry run, kube-apiserver checks a cluster IP against one of its ranges at random.
         let has_several_ranges = |family: Family| {
             ledger.addresses.usage().filter(|range| range.prefix.family() == family).count() > 1

@@ -274,3 +274,24 @@ async fn an_earlier_release_sees_pools_that_select_nothing_and_rank_last() {
     let decisions = log.lines().filter(|line| line.contains("service=\"other\""));
     assert_eq!(decisions.filter(|line| line.contains("rule=\"SharedRange\"")).count(), 2, "{log}");
 }
+
+/// In a pool, the requests for one Service take turns. An exported value is in no pool, but a second request must not choose it meanwhile.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs KUBEBUILDER_ASSETS and kubectl"]
+async fn racing_applies_of_an_exported_service_all_succeed() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
+    create_namespace(&cluster.server.client, "shop", "shop").await;
+    let shell = Shell::new(&[("new", &cluster)]);
+    let backup = (50..58).map(|n| saved(&format!("s{n}"), &format!("10.96.0.{n}"), 30000 + n, "192.0.2.1"));
+    std::fs::write(shell.directory().join("backup.json"), backup.collect::<String>()).unwrap();
+    shell.ok("service-controller-manager ranges --export -f backup.json | kubectl apply -f -");
+    cluster.wait_until_synced().await;
+    for number in 50..58 {
+        let path = format!("{}/s{number}?fieldManager=git", services_path("shop"));
+        let body = service(&format!("s{number}"), &json!({"type": "NodePort", "ports": [{"port": 80}]}));
+        let applies = (0..3).map(async |_| send(&cluster.client(), "PATCH", &path, &body).await.json());
+        for response in futures::future::join_all(applies).await {
+            assert_eq!(response["spec"]["ports"][0]["nodePort"], 30000 + number, "{response}");
+        }
+    }
+}

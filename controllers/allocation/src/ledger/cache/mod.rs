@@ -97,9 +97,9 @@ impl LedgerCache {
         &self.tracker.pools
     }
 
-    /// Whether any pool contains the value.
+    /// Whether any pool contains or reserves the value. An exported pool reserves values that no pool contains.
     pub(crate) fn is_in_a_pool(&self, value: Value) -> bool {
-        self.pool_state().pool_of(value).is_some()
+        self.pool_state().pool_of(value).is_some() || self.pool_state().reserved_for(value).is_some()
     }
 
     /// Whether cluster IPs can be checked: the server has IPAddresses and ServiceCIDRs (Kubernetes 1.33), and a ServiceCIDR is cached.
