@@ -84,10 +84,10 @@ impl Request<'_> {
     /// `has_chosen` is whether the Service lacked a value that the caller or kube-apiserver chooses now.
     pub(super) fn warnings(&self, admitted: &Admitted, choose: Choose<'_>, has_chosen: bool) -> Vec<Warning> {
         let Admitted { service, added, shortage, .. } = admitted;
-        // A webhook has two stages, and only the second sees the updates that gain no value.
-        if matches!(choose, Choose::Done { .. }) {
+        // A webhook has two stages, and only the second sees every update, with the values that kube-apiserver has chosen.
+        if let Choose::Done { is_dry_run } = choose {
             let mut warnings = self.relabelling_warnings(admitted);
-            if self.old.is_some() && added.is_empty() {
+            if self.old.is_some() && (added.is_empty() || !is_dry_run) {
                 let unused = self.policy().unused_reservations(service, self.old);
                 warnings.extend(unused.into_iter().map(Warning::UnusedReservation));
             }

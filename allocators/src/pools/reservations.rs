@@ -225,10 +225,11 @@ impl Policy<'_> {
     pub fn unused_reservations(&self, service: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
         let owner = ServiceKey::of(service);
         let Some(declared) = self.pools.declared.get(&owner) else { return Vec::new() };
-        if old.is_some_and(|old| old.spec == service.spec) {
+        let values = values_of(service);
+        let needs_none = values.is_empty() && crate::missing_values(spec_of(service)).is_empty();
+        if needs_none || old.is_some_and(|old| old.spec == service.spec) {
             return Vec::new();
         }
-        let values = values_of(service);
         let keeps_values = old.is_some_and(|old| values_of(old) == values);
         let is_used = |value| match self.pools.tied_port(value, self.now) {
             Some(tied) => node_ports_of(service).any(|(port, held)| held == value && tied.matches(port)),

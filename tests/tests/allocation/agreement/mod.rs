@@ -18,6 +18,7 @@
 //! | With the controller, a system Service gets no warning when it falls back | The Events report violations, and this is none |
 //! | With the controller, a mistake in a requested value comes before the lack of another value | The server checks the request before the controller chooses |
 //! | If one value is taken and another cannot be chosen, the webhook rejects the second, and warns about the first | Only kube-apiserver knows for certain that a value is taken, and it runs later |
+//! | If a system Service requests a port that is both excluded and taken, only kube-apiserver says that it is taken | It knows no NodePortRanges |
 //! | For an update, `check` may give more warnings | It also describes the values that the Service keeps |
 //! | `check` gives no warning about the holder of a value | Its rejection names the holder |
 

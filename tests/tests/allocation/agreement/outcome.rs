@@ -59,7 +59,6 @@ pub(super) struct Outcome {
     /// Each field with the origin of its value, or the rule that rejects the request.
     result: Result<Vec<String>, String>,
     warnings: BTreeSet<&'static str>,
-    #[expect(dead_code, reason = "only the report of a disagreement shows it")]
     messages: Vec<String>,
 }
 
@@ -69,6 +68,11 @@ pub(super) fn decode(service: &Value) -> Service {
 
 pub(super) fn values(service: &Value) -> Vec<pools::Value> {
     values_of(&decode(service))
+}
+
+/// The random value of a fallback may then lie in the part of the pool that belongs to the other, where it is not outside the pool.
+fn overlaps_another_pool(warnings: &[String]) -> bool {
+    warnings.iter().any(|warning| warning.contains(" belongs to ServicePool "))
 }
 
 fn classify(table: &[(&str, &'static str)], message: &str) -> Option<&'static str> {
@@ -85,8 +89,7 @@ impl Outcome {
         // The webhook warns before the API server rejects a request, so only the warning about the rejection itself counts.
         let warnings = response.warnings.iter().filter_map(|warning| classify(&WARNINGS, warning));
         let mut warnings: BTreeSet<_> = warnings.filter(|kind| result.is_ok() || *kind == HOLDER).collect();
-        // The random value of a fallback may lie in a part of the pool that belongs to another pool, and is then not outside it.
-        if response.warnings.iter().any(|warning| warning.contains(" belongs to ServicePool ")) {
+        if overlaps_another_pool(&response.warnings) {
             warnings.remove("outside the pool");
         }
         let messages = response.warnings.iter().chain(response.result.as_ref().err()).cloned().collect();
@@ -95,6 +98,9 @@ impl Outcome {
 
     fn has_result_of(&self, webhook: &Self) -> bool {
         self.result == webhook.result
+            || (self.is_rejected_as("excluded")
+                && webhook.is_rejected_as("taken")
+                && webhook.warnings.contains(HOLDER))
             || (self.is_rejected_as("taken") && webhook.cannot_choose() && webhook.warnings.contains(HOLDER))
     }
 
@@ -122,7 +128,11 @@ impl Outcome {
         let requests_port = values(&request.new).iter().any(|value| value.kind() == Kind::Port);
         let may_differ = |kind: &&str| match *kind {
             "ambiguous reservation" => requests_port && !other.warnings.contains(kind),
-            "fallback" => request.namespace() == "kube-system" && other.warnings.contains(kind),
+            "fallback" => {
+                let is_no_violation =
+                    request.namespace() == "kube-system" || overlaps_another_pool(&other.messages);
+                is_no_violation && other.warnings.contains(kind)
+            }
             _ => false,
         };
         match request.old {
