@@ -16,8 +16,10 @@
 //! | With the controller, a create that requests one node port gets a warning if another port takes an untied reservation | It cannot tell a create from an update, which gets that warning too |
 //! | With the controller, one update can move a node port to or from the health check, also to make a full pool suffice | It chooses after the update has released the port |
 //! | With the controller, a system Service gets no warning when it falls back | The Events report violations, and this is none |
+//! | With the controller, a new port falls back before it takes the node port of a port that the update has removed | A firewall rule for that node port must not expose the new port, and no client sees a warning |
 //! | With the controller, a mistake in a requested value comes before the lack of another value | The server checks the request before the controller chooses |
 //! | If one value is taken and another cannot be chosen, the webhook rejects the second, and warns about the first | Only kube-apiserver knows for certain that a value is taken, and it runs later |
+//! | If a Service is invalid and a value cannot be chosen, the webhook rejects the second | kube-apiserver validates later |
 //! | If a system Service requests a port that is both excluded and taken, only kube-apiserver says that it is taken | It knows no NodePortRanges |
 //! | For an update, `check` may give more warnings | It also describes the values that the Service keeps |
 //! | `check` gives no warning about the holder of a value | Its rejection names the holder |
@@ -108,7 +110,8 @@ impl Trial {
     async fn compare(&mut self, request: &Request) -> bool {
         let objects = self.lab.objects().await;
         let outcome = |response: &Response| Outcome::of(response, request, &objects);
-        let by_webhook = outcome(&webhook::admit(&self.lab, request, WEBHOOK_NAMESPACE).await);
+        let of_webhook = webhook::admit(&self.lab, request, WEBHOOK_NAMESPACE).await;
+        let by_webhook = outcome(&of_webhook);
         let by_lab = outcome(&self.lab.dry_run(request).await);
         let by_check = outcome(&check::admit(&objects, request, WEBHOOK_NAMESPACE));
         let (response, is_pending) = self.with_controller.send_and_await_controller(request).await;
@@ -118,13 +121,19 @@ impl Trial {
             request.moves_health_check_port(stored)
                 || (by_webhook.cannot_choose() && request.reuses_released_port(stored))
         });
+        let reuses =
+            |response: &Response| response.result.as_ref().map(|new| request.reuses_released_port(new)).ok();
+        let falls_back_first = (reuses(&of_webhook), reuses(&response)) == (Some(true), Some(false))
+            && by_controller.has_shared_port();
         for (decider, seen, agrees) in [
             ("the lab", &by_lab, by_lab.agrees(&by_webhook)),
             ("check", &by_check, by_check.agrees_as_check(&by_webhook, request)),
             (
                 "the controller",
                 &by_controller,
-                has_moved_port || by_controller.agrees_as_controller(&by_webhook, request),
+                has_moved_port
+                    || falls_back_first
+                    || by_controller.agrees_as_controller(&by_webhook, request),
             ),
         ] {
             if !agrees {

@@ -98,10 +98,18 @@ impl Outcome {
 
     fn has_result_of(&self, webhook: &Self) -> bool {
         self.result == webhook.result
+            || (self.is_rejected_as("invalid") && webhook.cannot_choose())
             || (self.is_rejected_as("excluded")
                 && webhook.is_rejected_as("taken")
                 && webhook.warnings.contains(HOLDER))
             || (self.is_rejected_as("taken") && webhook.cannot_choose() && webhook.warnings.contains(HOLDER))
+    }
+
+    pub(super) fn has_shared_port(&self) -> bool {
+        self.result
+            .iter()
+            .flatten()
+            .any(|origin| origin.starts_with("nodePort") && origin.ends_with("shared"))
     }
 
     fn is_rejected_as(&self, rule: &str) -> bool {
