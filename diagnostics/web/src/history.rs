@@ -238,7 +238,7 @@ mod tests {
             let (writes, pause) =
                 (random.random_range(0..3) * 6, if random.random() { 99_000 } else { 2000 });
             (0..writes).for_each(|_| log(1, down.clone()));
-            if !is_last || seed % 2 == 0 {
+            if !is_last || seed.is_multiple_of(2) {
                 log(pause, waiting.clone());
                 log(1000, json!({"state": "up", "was": "down", "was_ms": writes + pause + 1000}));
             }

@@ -151,7 +151,7 @@ async fn a_replica_without_permissions_leaves_its_service_closes_its_connections
         let later = webhook.connect().await.unwrap();
         let are_closed = async {
             while !(earlier.is_closed() && later.is_closed()) {
-                sleep(Duration::from_millis(50)).await
+                sleep(Duration::from_millis(50)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(30), are_closed).await.unwrap();
@@ -163,7 +163,7 @@ async fn a_replica_without_permissions_leaves_its_service_closes_its_connections
         is_logged(&["INFO", "this replica is ready again"]);
         assert_eq!(burst(&cluster, "default").await, [""; 0]);
     };
-    probes.during(scenario).await;
+    Box::pin(probes.during(scenario)).await;
 }
 
 #[tokio::test]
@@ -188,7 +188,7 @@ async fn no_create_fails_from_a_minute_after_one_of_two_replicas_was_cut_off() {
         probes.wait_for_endpoints(2).await;
         assert_eq!(burst(&cluster, "default").await, [""; 0]);
     };
-    probes.during(scenario).await;
+    Box::pin(probes.during(scenario)).await;
 }
 
 #[tokio::test]
@@ -214,6 +214,6 @@ async fn a_restart_of_the_api_server_makes_no_replica_unready_and_fails_no_creat
         println!("{} of {} creates failed after a restart of the API server", failures.len(), 3 * BURST);
         assert_eq!(failures, [""; 0]);
     };
-    probes.during(scenario).await;
+    Box::pin(probes.during(scenario)).await;
     assert!(!probes.has_failed.get(), "{}", cluster.replicas.lock()[0].output());
 }

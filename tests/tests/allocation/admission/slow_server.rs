@@ -84,7 +84,7 @@ async fn a_slow_server_fails_no_more_creates_than_with_webhooks_that_do_nothing(
                 create_object(client, "ServicePool", "pool", spec).await;
             }
             cluster.wait_until_synced().await;
-            *failed += burst(&cluster, process, namespace).await;
+            *failed += Box::pin(burst(&cluster, process, namespace)).await;
         }
         remove(client, &format!("{OWN}/servicepools/pool")).await;
     }
