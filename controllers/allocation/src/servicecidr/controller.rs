@@ -190,7 +190,9 @@ impl CidrController {
         if cidr.deleted().is_some() {
             attempt.hold_back(CONDITION_INTERVAL);
         }
-        attempt.decided(|| if ready.usable { "set Ready" } else { "set Terminating" }.to_owned());
+        attempt.decided(|| {
+            if ready.usable { "set Ready".to_owned() } else { format!("set not Ready: {}", ready.message) }
+        });
         let patch = cidr.condition_patch(ready, jiff::Timestamp::now());
         if self.patcher.merge(attempt, (ObjectKind::Cidrs, &**cidr), Some("status"), patch).await? {
             self.cache.lock().mark_outdated(cidr);
