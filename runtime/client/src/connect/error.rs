@@ -31,9 +31,6 @@ pub enum ClusterError {
     /// The server's address is not a valid HTTP or HTTPS URL. kube's client would accept it and panic at the first request.
     #[error("{}", invalid_server(.0))]
     Url(String),
-    /// The server's URL has credentials. They would not be sent, and many messages would print them.
-    #[error("the server's URL must not contain a user name or password; put them in the kubeconfig's user")]
-    CredentialsInUrl,
     /// The kubeconfig now names a different server than it did at startup.
     #[error("the kubeconfig's server changed from {before} to {now}; restart to use it")]
     Moved {

@@ -93,10 +93,14 @@ impl Source {
             (self.context, self.origins) = (Some(loaded.context), loaded.origins);
             loaded.config
         };
-        let current_server = &config.cluster_url;
-        if current_server.authority().is_some_and(|authority| authority.as_str().contains('@')) {
-            return Err(ClusterError::CredentialsInUrl);
+        // A user name and a password in the URL are never sent, and many messages would print them.
+        if let Some((user, _)) =
+            config.cluster_url.authority().and_then(|host| host.as_str().rsplit_once('@'))
+        {
+            let url = config.cluster_url.to_string().replacen(&format!("{user}@"), "", 1);
+            config.cluster_url = url.parse().map_err(|_| ClusterError::Url(url))?;
         }
+        let current_server = &config.cluster_url;
         if !matches!(current_server.scheme_str(), Some("http" | "https")) {
             return Err(ClusterError::Url(current_server.to_string()));
         }

@@ -107,10 +107,11 @@ fn a_token_with_a_line_ending_is_rejected_without_a_panic() {
 }
 
 #[rstest]
-fn a_password_in_the_url_is_rejected_and_not_printed(#[values("https", "ftp")] scheme: &str) {
+fn a_password_in_the_url_is_removed(#[values("https", "ftp")] scheme: &str) {
     let mut source =
         Source { address: Some(format!("{scheme}://me:hunter2@somewhere")), ..Source::default() };
-    std::assert_matches!(source.read(), Err(ClusterError::CredentialsInUrl));
+    let shown = source.read().map_or_else(|error| error.to_string(), |config| config.cluster_url.to_string());
+    assert!(shown.contains("://somewhere") && !shown.contains("hunter2"), "{shown}");
 }
 
 /// Returns the error of connecting with `command` as the credential plugin.
