@@ -89,6 +89,9 @@ impl Outcome {
         // The webhook warns before the API server rejects a request, so only the warning about the rejection itself counts.
         let warnings = response.warnings.iter().filter_map(|warning| classify(&WARNINGS, warning));
         let mut warnings: BTreeSet<_> = warnings.filter(|kind| result.is_ok() || *kind == HOLDER).collect();
+        if result.iter().flatten().any(|origin| origin.ends_with("previous")) {
+            warnings.remove("exclusive");
+        }
         if overlaps_another_pool(&response.warnings) {
             warnings.remove("outside the pool");
         }
@@ -163,7 +166,10 @@ impl Outcome {
             origins.iter().filter(|origin| !names_shared_port(origin)).cloned().collect()
         };
         match &other.result {
-            Ok(others) => others.len() > own.len() && rest(others) == rest(own),
+            Ok(others) => {
+                let has_saved_a_value = other.has_shared_port() && !self.has_shared_port();
+                others.len() > own.len() && (has_saved_a_value || rest(others) == rest(own))
+            }
             Err(_) => other.cannot_choose(),
         }
     }
