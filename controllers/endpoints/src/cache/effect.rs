@@ -7,7 +7,7 @@ use crate::objects::Pod;
 
 /// How a change of a pod affects a Service that selects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub(crate) enum Effect {
     /// The Service is not affected.
     None,
     /// Only the transition time of the pod's Ready condition changed. That needs no reconcile.
@@ -23,7 +23,7 @@ pub enum Effect {
 impl Effect {
     /// The effect on a Service that selects the pod both before and after the change.
     #[must_use]
-    pub fn of(change: &PodChange) -> Self {
+    pub(crate) fn of(change: &PodChange) -> Self {
         match (&change.old, &change.new) {
             (None, None) => Self::None,
             (Some(old), Some(new))

@@ -4,16 +4,16 @@
 
 pub mod anomalies;
 mod assumed_nodes;
-pub mod effect;
+pub(crate) mod effect;
 pub mod endpoints;
 pub(crate) mod listing;
 pub mod metrics;
-pub mod pods;
+pub(crate) mod pods;
 mod reasons;
 mod silent;
 pub mod sizes;
 pub mod slice_set;
-pub mod slices;
+pub(crate) mod slices;
 pub mod topology;
 pub mod verdict;
 
@@ -279,7 +279,7 @@ impl Index {
     }
 
     /// Removes a Service. Returns `None` if it was not cached.
-    pub fn delete_service(&mut self, namespace: &str, name: &str) -> Option<ServiceChange> {
+    pub(crate) fn delete_service(&mut self, namespace: &str, name: &str) -> Option<ServiceChange> {
         let (namespace, ns_cache) = self.open_namespace(namespace);
         let (name, old) = ns_cache.services.remove_entry(name)?;
         ns_cache.pods.select(&name, None);

@@ -75,7 +75,7 @@ impl PodIndex {
     }
 
     /// Removes a pod.
-    pub fn remove(&mut self, name: &str) -> PodChange {
+    pub(crate) fn remove(&mut self, name: &str) -> PodChange {
         let mut change = PodChange { old: None, new: None, services: SmallVec::new() };
         let Some(labels) = self.labels_by_pod.remove(name) else { return change };
         if let Some(set) = self.sets.get_mut(&labels) {
@@ -113,7 +113,7 @@ impl PodIndex {
     }
 
     /// Sets the selector of a Service. A Service without a selector selects no pods.
-    pub fn select(&mut self, service: &Text, selector: Option<&Labels>) {
+    pub(crate) fn select(&mut self, service: &Text, selector: Option<&Labels>) {
         if self.services.get(service).map(|s| &s.selector) == selector {
             return;
         }

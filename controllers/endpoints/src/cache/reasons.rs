@@ -27,7 +27,7 @@ impl Index {
 
     /// The Nodes whose `Ready` condition is `False` or `Unknown`.
     #[must_use]
-    pub const fn unready_nodes(&self) -> &BTreeSet<Text> {
+    pub(crate) const fn unready_nodes(&self) -> &BTreeSet<Text> {
         &self.unready_nodes
     }
 

@@ -28,7 +28,7 @@ fn family_index(family: AddressType) -> usize {
 impl SliceSet {
     /// Returns an empty set that indexes its slices by pod.
     #[must_use]
-    pub fn indexed() -> Self {
+    pub(crate) fn indexed() -> Self {
         Self { indexed: true, ..Self::default() }
     }
 

@@ -23,7 +23,8 @@ pub use service::{Hinting, Service, ServicePort, TargetPort, Traffic};
 use service_client::objects::MetaWire;
 use service_client::text::{Interner, Text};
 pub use slice::{AddressType, Owner, Slice, SliceManager, manager};
-pub use target::{PodAt, RefBody, Target};
+pub(crate) use target::RefBody;
+pub use target::{PodAt, Target};
 
 use self::interned::Table;
 

@@ -93,7 +93,7 @@ fn port(wire: &SubsetPortWire, interners: &mut Interners) -> Port {
 /// Regroups addresses into canonical subsets. Each pair of an address and a port appears once, and ports with the same addresses share a
 /// subset. If an address is added twice for the same port, once as ready and once as not ready, it counts as not ready.
 #[derive(Debug, Default)]
-pub struct Repacker {
+pub(crate) struct Repacker {
     addresses: Vec<SubsetAddress>,
     index_by_key: HashMap<(Address, Uid), usize>,
     /// For each port, maps the index of an address in `addresses` to its readiness. The key `None` is for addresses without ports.
@@ -102,7 +102,7 @@ pub struct Repacker {
 
 impl Repacker {
     /// Adds an address with these ports. If `ports` is empty, the address goes into a subset without ports.
-    pub fn add(&mut self, address: SubsetAddress, ready: bool, ports: &[Port]) {
+    pub(crate) fn add(&mut self, address: SubsetAddress, ready: bool, ports: &[Port]) {
         let next_index = self.addresses.len();
         let index = *self.index_by_key.entry(address.key()).or_insert(next_index);
         if index == next_index {
@@ -124,7 +124,7 @@ impl Repacker {
 
     /// The subsets, in a fixed order.
     #[must_use]
-    pub fn finish(self) -> Vec<Subset> {
+    pub(crate) fn finish(self) -> Vec<Subset> {
         let mut grouped: BTreeMap<BTreeMap<usize, bool>, Vec<Port>> = BTreeMap::new();
         for (port, addresses) in self.by_port {
             grouped.entry(addresses).or_default().extend(port);
@@ -178,11 +178,11 @@ pub fn digest(subsets: &[Subset]) -> u64 {
 }
 
 /// Serializes subsets in the format of the API.
-pub struct SubsetsBody<'a> {
+pub(crate) struct SubsetsBody<'a> {
     /// The namespace of the Endpoints.
-    pub namespace: &'a str,
+    pub(crate) namespace: &'a str,
     /// The subsets to serialize.
-    pub subsets: &'a [Subset],
+    pub(crate) subsets: &'a [Subset],
 }
 
 impl Serialize for SubsetsBody<'_> {

@@ -87,7 +87,7 @@ impl Target {
 /// An `ObjectReference` for the body of a request.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RefBody<'a> {
+pub(crate) struct RefBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,7 +113,7 @@ enum UidText<'a> {
 
 impl<'a> RefBody<'a> {
     /// The reference to `target` from an object in `namespace`.
-    pub fn new(target: &'a Target, namespace: &'a str) -> Self {
+    pub(crate) fn new(target: &'a Target, namespace: &'a str) -> Self {
         match target {
             Target::Pod { name, uid } => Self::pod(name, uid, None, namespace),
             Target::PodAt(pod) => Self::pod(&pod.name, &pod.uid, Some(&pod.version), namespace),

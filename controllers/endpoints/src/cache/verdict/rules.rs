@@ -101,7 +101,7 @@ impl<'a> EndpointRules<'a> {
 
     /// The rules with the default options, for a Service whose pods are not in an [`Index`].
     #[must_use]
-    pub fn with_defaults(service: &'a Service) -> Self {
+    pub(crate) fn with_defaults(service: &'a Service) -> Self {
         Self {
             service,
             namespace: None,
