@@ -55,9 +55,6 @@ impl Controllers {
     /// All controllers.
     pub(crate) const ALL: Self =
         Self { garbage_collector: true, namespaces: true, accounts: true, root_ca: true };
-    /// No controllers, so that objects change only on a client's request.
-    pub const NONE: Self =
-        Self { garbage_collector: false, namespaces: false, accounts: false, root_ca: false };
 }
 
 /// The configuration of a lab.

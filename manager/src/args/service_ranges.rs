@@ -1,6 +1,6 @@
 //! Parses the Service CIDRs on the command line. Node port ranges are parsed by the allocators' own type.
 
-use std::{fmt, str::FromStr};
+use std::str::FromStr;
 
 use ipnet::IpNet;
 
@@ -62,13 +62,6 @@ impl FromStr for ServiceRanges {
     }
 }
 
-impl fmt::Display for ServiceRanges {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts: Vec<String> = self.0.iter().map(IpNet::to_string).collect();
-        f.write_str(&parts.join(","))
-    }
-}
-
 fn cidr(text: &str) -> Result<IpNet, RangeError> {
     let range: IpNet = text.parse().map_err(|_| RangeError::NoCidr(text.to_owned()))?;
     if range.addr() != range.network() {
@@ -106,7 +99,8 @@ mod tests {
     #[case("10.96.0.0/12,fd00:10:96::/112")]
     #[case("fd00:10:96::/112,10.96.0.0/12")]
     fn valid_ranges_round_trip(#[case] text: &str) {
-        assert_eq!(text.parse::<ServiceRanges>().unwrap().to_string(), text);
+        let ranges: Vec<_> = text.parse::<ServiceRanges>().unwrap().0.iter().map(IpNet::to_string).collect();
+        assert_eq!(ranges.join(","), text);
     }
 
     #[rstest]

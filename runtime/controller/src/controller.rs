@@ -1,8 +1,6 @@
 //! The identity of each controller, and the keys that it reconciles. The identity determines the names of the controller's flag, metrics,
 //! log target and Event source.
 
-use std::fmt;
-
 use service_client::text::Text;
 use service_client::watch::cache::ObjectName;
 
@@ -120,12 +118,6 @@ impl Key {
     #[must_use]
     pub fn new(controller: ControllerId, namespace: &Text, name: &Text) -> Self {
         Self { controller, namespace: namespace.clone(), name: name.clone() }
-    }
-}
-
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}/{}", self.controller.name(), self.namespace, self.name)
     }
 }
 

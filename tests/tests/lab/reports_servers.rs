@@ -50,7 +50,12 @@ fn config() -> LabConfig {
     LabConfig {
         service_cidrs: vec!["10.96.0.0/16".parse().unwrap()],
         token: Some(Token::new(TOKEN)),
-        controllers: Controllers::NONE,
+        controllers: Controllers {
+            garbage_collector: false,
+            namespaces: false,
+            accounts: false,
+            root_ca: false,
+        },
         ..LabConfig::local()
     }
 }

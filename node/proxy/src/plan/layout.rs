@@ -1,6 +1,6 @@
 //! The choice of how rules are arranged in the table.
 
-use std::{fmt, str::FromStr};
+use std::str::FromStr;
 
 /// How Services are arranged in the nftables table. Packets are treated the same in every layout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,14 +26,5 @@ impl FromStr for RuleLayout {
             "shared" => Ok(Self::Shared),
             _ => Err(UnknownLayout(text.to_owned())),
         }
-    }
-}
-
-impl fmt::Display for RuleLayout {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::KubeProxy => "kube-proxy",
-            Self::Shared => "shared",
-        })
     }
 }

@@ -32,9 +32,6 @@ pub enum DecodeError {
     /// The declared length of a watch frame exceeds the limit.
     #[error("a watch event exceeds 64 MiB")]
     Oversized,
-    /// The declared length of a list item exceeds the limit.
-    #[error("an object exceeds 64 MiB")]
-    OversizedItem,
     /// The response ends inside a frame or a list.
     #[error("the response is truncated")]
     Truncated,
