@@ -28,11 +28,7 @@ pub fn cut_owned(text: String) -> String {
 
 /// Returns the first `max` bytes, or slightly fewer if that would split a character.
 pub fn head(text: &str, max: usize) -> &str {
-    let mut end = max.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(max)]
 }
 
 /// A buffer for the first bytes of a text. Writing beyond its capacity fails, which makes the serializer stop early.

@@ -61,11 +61,7 @@ fn str_or_empty(field: Option<&String>) -> &str {
 /// Returns the name for an object with `generateName`: `base`, truncated if necessary, followed by `suffix`. `suffix` should be five random
 /// characters of `bcdfghjklmnpqrstvwxz2456789`.
 pub fn generated_name(base: &str, suffix: &str) -> String {
-    let room = MAX_NAME_LENGTH - GENERATED_LENGTH;
-    let mut end = base.len().min(room);
-    while !base.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = base.floor_char_boundary(MAX_NAME_LENGTH - GENERATED_LENGTH);
     format!("{}{suffix}", &base[..end])
 }
 

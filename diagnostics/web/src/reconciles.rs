@@ -255,8 +255,7 @@ pub(crate) fn json_list(lines: &[Line]) -> String {
 fn truncate(value: Value) -> Value {
     match value {
         Value::String(text) if text.len() > MAX_FIELD_BYTES => {
-            let end = (0..=MAX_FIELD_BYTES).rev().find(|end| text.is_char_boundary(*end)).unwrap_or_default();
-            Value::String(format!("{}…", &text[..end]))
+            Value::String(format!("{}…", &text[..text.floor_char_boundary(MAX_FIELD_BYTES)]))
         }
         other => other,
     }

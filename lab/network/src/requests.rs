@@ -142,8 +142,7 @@ impl LogOptions {
         let skipped = self.tail_lines.map_or(0, |count| chosen.len().saturating_sub(count));
         let mut text: String = chosen.into_iter().skip(skipped).map(|line| self.line(line)).collect();
         if let Some(bytes) = self.limit_bytes {
-            let end = (0..=bytes.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
-            text.truncate(end.unwrap_or(0));
+            text.truncate(text.floor_char_boundary(bytes));
         }
         text
     }

@@ -128,7 +128,10 @@ impl OutageLog {
             .first()
             .zip(covered.last())
             .map(|(first, last)| Period { start: first.start, end: last.end });
-        let gaps = covered.windows(2).map(|pair| Period { start: pair[0].end, end: pair[1].start }).collect();
+        let gaps = covered
+            .array_windows()
+            .map(|[before, after]| Period { start: before.end, end: after.start })
+            .collect();
         let is_interrupted = terms.last().is_some_and(|term| term.is_interrupted);
         let present = if now.is_some() && !is_interrupted { Present::Running } else { Present::Unknown };
         let end = period.map_or(0, |period| period.end);

@@ -30,8 +30,8 @@ fn effect(rule: &str) -> Vec<(bool, &str, String)> {
     // Quoted text is a comment.
     let words: Vec<&str> = rule.split('"').step_by(2).flat_map(str::split_whitespace).collect();
     let mut options = Vec::new();
-    for (index, pair) in words.windows(2).enumerate() {
-        if let Some((name, value)) = canonical(pair[0], pair[1]) {
+    for (index, &[name, value]) in words.array_windows().enumerate() {
+        if let Some((name, value)) = canonical(name, value) {
             options.push((words[..index].last() == Some(&"!"), name, value));
         }
     }

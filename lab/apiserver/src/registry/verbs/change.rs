@@ -392,7 +392,7 @@ pub(crate) fn match_target(object: &mut Value, target: &Target) -> Result<(), Ap
             "the name of the object ({wanted} based on URL) was undeterminable: name must be provided"
         )));
     }
-    if name == wanted { Ok(()) } else { Err(other_name(name, wanted)) }
+    (name == wanted).ok_or_else(|| other_name(name, wanted))
 }
 
 /// Returns the 400 for a request in which the name in the body differs from the name in the path.

@@ -170,9 +170,9 @@ fn pre_stop_sleep(container: &Value) -> Option<i64> {
     let arguments = hook["exec"]["command"].as_array()?.iter().filter_map(Value::as_str);
     let commands = arguments.flat_map(|argument| argument.split([';', '&', '|', '(', ')', '"', '\'']));
     let words: Vec<&str> = commands.flat_map(str::split_whitespace).collect();
-    let sleeps = words.windows(2).filter(|pair| pair[0].rsplit('/').next() == Some("sleep"));
+    let sleeps = words.array_windows().filter(|[command, _]| command.rsplit('/').next() == Some("sleep"));
     sleeps
-        .filter_map(|pair| if pair[1] == "infinity" { Some(i64::MAX) } else { millis(pair[1]) })
+        .filter_map(|&[_, length]| if length == "infinity" { Some(i64::MAX) } else { millis(length) })
         .reduce(i64::saturating_add)
 }
 
