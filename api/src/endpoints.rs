@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, 
 
 use crate::address::{ip_faults, ip_warnings, to_errors, validate_endpoint_ip};
 use crate::errors::{BadValue, FieldErrors, Path, invalid, not_supported, required};
-use crate::keys::ENDPOINTS_MANAGED_BY;
+use crate::keys::{ENDPOINTS_MANAGED_BY, ENDPOINTS_MANAGER};
 use crate::meta::{self, Naming};
 use crate::names;
 use crate::object::Normalize;
@@ -12,7 +12,6 @@ use crate::service::PROTOCOLS;
 
 /// This warning is sent in response to every Endpoints request, including reads and deletes.
 pub const DEPRECATED: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
-const CONTROLLER: &str = "endpoint-controller";
 
 /// Fills in protocols and drops empty values.
 pub fn default(endpoints: &mut Endpoints) {
@@ -132,7 +131,7 @@ fn validate_port(port: &EndpointPort, needs_name: bool, path: &Path) -> FieldErr
 /// controller manages the object.
 pub fn warnings(new: &Endpoints, _old: Option<&Endpoints>) -> Vec<String> {
     let manager = new.metadata.labels.as_ref().and_then(|l| l.get(ENDPOINTS_MANAGED_BY));
-    if manager.is_some_and(|m| m == CONTROLLER) {
+    if manager.is_some_and(|m| m == ENDPOINTS_MANAGER) {
         return Vec::new();
     }
     let mut out = Vec::new();

@@ -11,8 +11,8 @@ use crate::errors::{
     BadValue, FieldErrors, Path, duplicate, internal, invalid, not_supported, required, too_many,
 };
 use crate::keys;
-use crate::keys::MANAGED_BY;
 use crate::keys::ZONE;
+use crate::keys::{HOSTNAME, MANAGED_BY};
 use crate::meta::{self, Naming};
 use crate::names;
 use crate::object::Normalize;
@@ -25,7 +25,6 @@ const MAX_ADDRESSES: usize = 100;
 const MAX_PORTS: usize = 20_000;
 const MAX_TOPOLOGY_LABELS: usize = 16;
 const MAX_HINTS: usize = 8;
-const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const CONTROLLERS: [&str; 2] = [keys::SLICE_MANAGER, keys::MIRROR_MANAGER];
 
 /// Fills in port names and protocols, and drops empty values.
@@ -65,11 +64,11 @@ fn drop_topology(slice: &mut EndpointSlice, old: Option<&EndpointSlice>) {
     let stored_node_names: BTreeSet<String> = old
         .into_iter()
         .flat_map(|old| old.endpoints.items())
-        .filter_map(|e| e.deprecated_topology.as_ref()?.get(HOSTNAME_LABEL).cloned())
+        .filter_map(|e| e.deprecated_topology.as_ref()?.get(HOSTNAME).cloned())
         .collect();
     for endpoint in slice.endpoints.items_mut() {
         let topology = endpoint.deprecated_topology.take();
-        let node = topology.as_ref().and_then(|t| t.get(HOSTNAME_LABEL));
+        let node = topology.as_ref().and_then(|t| t.get(HOSTNAME));
         if let Some(node) = node
             && endpoint.node_name.is_none()
             && stored_node_names.contains(node)
@@ -391,7 +390,7 @@ mod tests {
 
     #[test]
     fn the_topology_hostname_becomes_the_node_name_only_if_the_stored_slice_had_it() {
-        let topology = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.0.0.1"], "deprecatedTopology": {HOSTNAME_LABEL: "n1"}}]});
+        let topology = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.0.0.1"], "deprecatedTopology": {HOSTNAME: "n1"}}]});
         let old = slice(topology.clone());
         let mut new = slice(topology.clone());
         new.endpoints.as_mut().unwrap()[0].addresses = vec!["10.0.0.2".to_owned()];

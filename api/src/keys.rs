@@ -36,6 +36,20 @@ pub const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 pub const KEEP_ENDPOINTS: &str = "service-control-plane.io/keep-endpoints";
 /// Label of a node: its zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
+/// Label of a node: its operating system.
+pub const OS: &str = "kubernetes.io/os";
+/// Label of a node: its host name.
+pub const HOSTNAME: &str = "kubernetes.io/hostname";
+/// Taint of a node whose condition `Ready` is false.
+pub const NOT_READY_TAINT: &str = "node.kubernetes.io/not-ready";
+/// Taint of a node whose condition `Ready` is unknown.
+pub const UNREACHABLE_TAINT: &str = "node.kubernetes.io/unreachable";
+/// Label of a StatefulSet's pod: its name.
+pub const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+/// Label of a StatefulSet's pod: its ordinal.
+pub const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
+/// Annotation of a pod: a ReplicaSet that shrinks prefers to delete pods with a lower cost.
+pub const POD_DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// Labels that exclude a node from the calculation of topology hints.
 pub const CONTROL_PLANE_ROLES: [&str; 2] =
     ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
@@ -57,6 +71,9 @@ pub const SCHEDULER: &str = "service-control-plane.io/scheduler";
 pub const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
 /// Condition of a Service: which node announces its load balancer addresses, or why none does.
 pub const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
+/// Condition of a Service that is being admitted: its message lists the values that the webhook chose.
+/// `manifests/webhook/configuration.yaml` also uses this name.
+pub const CHOSEN_CONDITION: &str = "service-control-plane.io/Chosen";
 /// Label of a node that announces no load balancer address.
 pub const EXCLUDE_FROM_LOAD_BALANCERS: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// Label of a Namespace: its name.
@@ -66,6 +83,8 @@ pub const NODE_SILENT: &str = "NodeSilent";
 /// Reason of an Event: its Node is no longer silent.
 pub const NODE_ANSWERS: &str = "NodeAnswers";
 
+/// The name of upstream's controller manager, which is also its field manager.
+pub const UPSTREAM_MANAGER: &str = "kube-controller-manager";
 /// The user agent of all requests of the controllers.
 pub const USER_AGENT: &str = "service-controller-manager";
 

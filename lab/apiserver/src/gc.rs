@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use service_api::keys;
 use tokio_util::sync::CancellationToken;
 
 use crate::follow::{Batches, follow};
@@ -30,9 +31,6 @@ use crate::store::{Event, EventType, ResourceId, Stored};
 
 /// The interval at which all objects that have an owner are checked again, regardless of events.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
-
-/// The field manager of the collector's writes. The name is the User-Agent of upstream's collector.
-const MANAGER: &str = "kube-controller-manager";
 
 /// Runs the garbage collector until `closing` is cancelled.
 pub async fn run(api: Arc<Api>, closing: CancellationToken) {
@@ -261,7 +259,7 @@ impl Collector {
     }
 
     fn edit(&self, object_ref: &ObjectRef, change: impl FnOnce(&mut Value)) {
-        let options = WriteOptions { manager: MANAGER.to_owned(), ..WriteOptions::default() };
+        let options = WriteOptions { manager: keys::UPSTREAM_MANAGER.to_owned(), ..WriteOptions::default() };
         let result = verbs::change(
             &self.api,
             &object_ref.target(),

@@ -202,6 +202,14 @@ impl Local {
     }
 }
 
+/// Ignores the error for an object that has been deleted in the meantime.
+pub fn ignore_not_found<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
+    match result {
+        Err(error) if error.code() == 404 => Ok(()),
+        result => result.map(|_| ()),
+    }
+}
+
 fn response_body(outcome: WriteOutcome) -> Result<Value, ApiError> {
     match outcome.response {
         ResponseBody::Stored(stored) => Ok(object::parse(&stored.body)),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use serde_json::{Value, json};
+use service_api::keys;
 use tokio_util::sync::CancellationToken;
 
 use crate::follow::follow;
@@ -45,7 +46,7 @@ pub(crate) async fn run(api: Arc<Api>, defaults: Defaults, closing: Cancellation
     let ids: Vec<_> = kinds.iter().filter_map(|(group, resource)| api.registry.id(group, resource)).collect();
     let mut events = follow(&api, ids);
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
-    let local = Local::new(api, "kube-controller-manager");
+    let local = Local::new(api, keys::UPSTREAM_MANAGER);
     loop {
         tokio::select! {
             () = closing.cancelled() => return,

@@ -17,6 +17,7 @@ use service_lab_apiserver::{
     local::{Local, PODS, SERVICES},
     registry::{
         error::ApiError,
+        fields::text,
         object::{meta, parse},
     },
 };
@@ -563,10 +564,6 @@ fn statuses(pod: &Value) -> impl Iterator<Item = &Value> {
 fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     let lists = ["/spec/containers", "/spec/initContainers"];
     lists.into_iter().filter_map(|list| pod.pointer(list)?.as_array()).flatten()
-}
-
-fn text<'a>(pod: &'a Value, pointer: &str) -> &'a str {
-    pod.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
 fn addresses(pod: &Value) -> Vec<IpAddr> {

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use service_api::keys;
 use service_lab_apiserver::{local, registry};
 use service_lab_store as store;
 use tokio_util::sync::CancellationToken;
@@ -35,7 +36,7 @@ pub async fn run(
         return;
     }
     let kubelets = Local::new(Arc::clone(&api), "kubelet");
-    let controllers = Local::new(api, "kube-controller-manager");
+    let controllers = Local::new(api, keys::UPSTREAM_MANAGER);
     let (nodes, node_loss, workloads) = tokio::join!(
         nodes::run(&kubelets, simulated_nodes, prober, closing.cancelled()),
         nodes::monitor_nodes(&controllers, nodes::Delays::default(), closing.cancelled()),

@@ -13,11 +13,10 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{ListParams, ObjectMeta};
 use kube::{Api, Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
-use service_api::keys;
+use service_api::keys::{self, UPSTREAM_MANAGER as UPSTREAM};
 use service_controller::controller::ControllerId;
 use tokio::time::{sleep, timeout};
 
-const UPSTREAM: &str = "kube-controller-manager";
 /// The controllers that replace an upstream controller, each with the alias that upstream's `--controllers` flag also accepts.
 const REPLACED: [(ControllerId, &str); 3] = [
     (ControllerId::Slices, "endpointslice"),

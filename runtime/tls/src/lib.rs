@@ -48,6 +48,19 @@ pub fn crypto_provider() -> CryptoProvider {
     ring::default_provider()
 }
 
+/// Returns the configuration of a server that asks for no client certificate. ALPN offers HTTP/2 first.
+pub fn server_config(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(chain, key)?;
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}
+
 /// Why no certificate is available.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -144,15 +157,10 @@ impl CertificateAuthority {
         Ok((chain, PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()))))
     }
 
-    /// Returns a server configuration with a certificate for the lab's DNS names and `addresses`. ALPN offers HTTP/2 first.
+    /// Returns a server configuration with a certificate for the lab's DNS names and `addresses`.
     pub fn server_config(&self, addresses: &[IpAddr]) -> Result<Arc<ServerConfig>, TlsError> {
         let (chain, key) = self.certificate(addresses)?;
-        let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_single_cert(chain, key)?;
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Arc::new(config))
+        Ok(server_config(chain, key)?)
     }
 }
 

@@ -5,7 +5,7 @@
 //! This module only observes Services and cannot tell who chose a value, so the line says "recorded" rather than "allocated".
 
 use service_allocators::ServiceKey;
-use service_allocators::pools::{Pools, Value, fields_of};
+use service_allocators::pools::{Pools, Value, fields_of, object_name};
 use service_controller::controller::ControllerId;
 use service_controller::line_of;
 use service_controller::report::trigger::{Event, Trigger};
@@ -45,13 +45,5 @@ pub(super) fn changed_values(
                 "{verb} {field}"
             );
         }
-    }
-}
-
-/// The name of a value's record, as it appears in the log field `objects`. `logs --object` finds the line by this name.
-pub(crate) fn object_name(value: Value) -> String {
-    match value {
-        Value::Address(address) => format!("ipaddresses/{address}"),
-        Value::Port(port) => format!("nodeports/{port}"),
     }
 }

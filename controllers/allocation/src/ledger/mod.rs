@@ -31,7 +31,6 @@ pub use cache::{Changes, LedgerCache};
 pub(crate) use cache::{
     LONGEST_REQUEST, MAX_LEAK_DURATION, Mode, RELEASE_DELAY, ResourceVersions, SLOW_RELEASE,
 };
-pub(crate) use log::object_name;
 pub(crate) use record::version_of;
 pub use record::{IN_USE, Record, RecordKind, SERVICE_UID};
 pub(crate) use record::{LAST_CLAIM, MANAGED_BY, MANAGER};

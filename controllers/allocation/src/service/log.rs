@@ -6,14 +6,14 @@
 //! allocation.
 
 use service_allocators::ServiceKey;
-use service_allocators::pools::{Allocated, Reason};
+use service_allocators::pools::{Allocated, Reason, object_name};
 use service_controller::controller::ControllerId;
 use service_controller::line_of;
 use service_controller::reconcile::Attempt;
 
 use super::plan::Plan;
 use crate::desired::DesiredRecord;
-use crate::ledger::{Ledger, LedgerCache, Record, RecordKind, object_name};
+use crate::ledger::{Ledger, LedgerCache, Record, RecordKind};
 use crate::summary::summarize;
 
 /// The writes of a plan that the API server has stored.

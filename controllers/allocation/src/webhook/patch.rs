@@ -10,9 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use serde::Serialize;
 use serde_json::json;
 use service_allocators::pools::Value;
-
-/// The type of the condition, whose message lists the values. `manifests/webhook/configuration.yaml` also uses this name.
-const CHOSEN: &str = "service-control-plane.io/Chosen";
+use service_api::keys::CHOSEN_CONDITION;
 
 /// One operation of a JSON patch.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -33,7 +31,7 @@ impl Operation {
 pub(super) fn mark(service: &Service, values: &[Value]) -> Operation {
     let mut status = service.status.clone().unwrap_or_default();
     status.conditions.get_or_insert_default().push(Condition {
-        type_: CHOSEN.to_owned(),
+        type_: CHOSEN_CONDITION.to_owned(),
         status: "True".to_owned(),
         reason: "Admission".to_owned(),
         message: values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
@@ -55,8 +53,9 @@ pub(super) struct Withdrawn {
 /// replacement stays.
 pub(super) fn withdraw(service: &mut Service) -> Withdrawn {
     let conditions = service.status.as_mut().and_then(|status| status.conditions.as_mut());
-    let marker = conditions
-        .and_then(|all| Some(all.remove(all.iter().position(|condition| condition.type_ == CHOSEN)?)));
+    let marker = conditions.and_then(|all| {
+        Some(all.remove(all.iter().position(|condition| condition.type_ == CHOSEN_CONDITION)?))
+    });
     let (Some(marker), Some(spec)) = (marker, &mut service.spec) else { return Withdrawn::default() };
     let values: Vec<Value> = marker.message.split(' ').filter_map(Value::parse).collect();
     let is_ours = |text: &str| Value::parse(text).is_some_and(|value| values.contains(&value));

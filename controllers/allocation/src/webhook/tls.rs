@@ -23,7 +23,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::ParsedCertificate;
 use service_client::watch::object::until;
-use service_tls::{Validity, set_unlimited_validity};
+use service_tls::{Validity, server_config, set_unlimited_validity};
 
 /// A bundle has at most this many CAs. New CAs displace the oldest CAs, such as the CAs of replicas that no longer exist.
 const MAX_CAS: usize = 16;
@@ -134,18 +134,6 @@ fn validity_fault(chain: &[CertificateDer<'_>], now: Timestamp) -> Option<String
     } else {
         None
     }
-}
-
-fn server_config(
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-) -> Result<Arc<ServerConfig>, rustls::Error> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(service_tls::crypto_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(chain, key)?;
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(Arc::new(config))
 }
 
 /// The bundle with the CA `authority` at its end, or `None` if that CA is already among the bundle's newest CAs. A full bundle drops its

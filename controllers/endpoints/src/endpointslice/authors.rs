@@ -8,7 +8,7 @@ use service_api::keys;
 use service_client::objects::list;
 
 /// The field managers of upstream's EndpointSlice controller and of ours.
-const CONTROLLERS: [&str; 2] = ["kube-controller-manager", keys::USER_AGENT];
+const CONTROLLERS: [&str; 2] = [keys::UPSTREAM_MANAGER, keys::USER_AGENT];
 
 /// A slice, reduced to its identity and its field managers.
 #[derive(Debug, Deserialize)]

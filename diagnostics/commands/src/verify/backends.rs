@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::input::Query;
 use http::Method;
 use serde_json::{Value as Json, json};
-use service_api::keys::ZONE;
+use service_api::keys::{OS, ZONE};
 use service_findings::probe::{Task, Template};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -169,7 +169,7 @@ async fn retry_on_quota<T>(mut create: impl AsyncFnMut() -> Result<T, PodError>)
 
 fn is_usable(node: &Json) -> bool {
     is_ready(node)
-        && node["metadata"]["labels"]["kubernetes.io/os"] == "linux"
+        && node["metadata"]["labels"][OS] == "linux"
         && node["spec"]["unschedulable"] != true
         && items(&node["spec"]["taints"]).all(|taint| taint["effect"] == "PreferNoSchedule")
 }

@@ -156,8 +156,8 @@ impl Workload {
         if id.kind == "StatefulSet" {
             pod["spec"]["hostname"] = name.into();
             pod["spec"]["subdomain"] = self.service_name().unwrap_or_default().into();
-            pod["metadata"]["labels"]["statefulset.kubernetes.io/pod-name"] = name.into();
-            pod["metadata"]["labels"]["apps.kubernetes.io/pod-index"] = ordinal.to_string().into();
+            pod["metadata"]["labels"][keys::POD_NAME] = name.into();
+            pod["metadata"]["labels"][keys::POD_INDEX] = ordinal.to_string().into();
         } else if id.kind == "Job" {
             for label in ["job-name", "batch.kubernetes.io/job-name"] {
                 pod["metadata"]["labels"][label] = id.key.1.as_str().into();

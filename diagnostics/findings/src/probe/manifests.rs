@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use service_api::keys;
 
 use super::connection::{CONNECT_TIMEOUT, ClientKind, TargetKind};
 use super::plan::Task;
@@ -78,7 +79,7 @@ impl Template {
                 "enableServiceLinks": false,
                 "hostNetwork": task.client.kind == ClientKind::Node,
                 "readinessGates": [{"conditionType": "service-control-plane.io/never-ready"}],
-                "nodeSelector": {"kubernetes.io/os": "linux"},
+                "nodeSelector": {keys::OS: "linux"},
                 "tolerations": task.tolerations,
             },
         });

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{self as core, Toleration};
+use service_api::keys;
 
 /// The maximum number of nodes in a sample.
 pub(super) const MAX_NODES: usize = 4;
@@ -31,7 +32,7 @@ impl Node {
             all.filter(|entry| entry.type_ == kind).filter_map(|entry| entry.address.parse().ok()).collect()
         };
         let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
-        let os = node.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/os"));
+        let os = node.metadata.labels.as_ref().and_then(|labels| labels.get(keys::OS));
         let taints = spec.and_then(|spec| spec.taints.as_ref()).into_iter().flatten();
         // Kubernetes' own taints mark the node as unfit. Any other taint reserves the node for certain workloads.
         let (unfit, reserved): (Vec<_>, Vec<_>) = taints

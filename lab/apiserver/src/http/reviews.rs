@@ -12,6 +12,7 @@ use service_api::errors::{self, BadValue, FieldErrors, Path};
 use service_api::{names, status};
 
 use crate::registry::error::ApiError;
+use crate::registry::fields::text;
 use crate::registry::object::{meta, time_text};
 use crate::registry::resource_info::Review;
 
@@ -75,10 +76,6 @@ pub(crate) fn evaluate(
 /// submitted review.
 fn empty_review(submitted: &Value) -> Value {
     json!({ "kind": submitted["kind"], "apiVersion": submitted["apiVersion"], "metadata": {} })
-}
-
-fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
 fn review_token(mut submitted: Value, server_token: &Token) -> Result<Value, ApiError> {

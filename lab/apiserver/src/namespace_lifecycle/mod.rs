@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use service_api::keys;
 use tokio_util::sync::CancellationToken;
 
 use self::conditions::Content;
@@ -26,8 +27,6 @@ use crate::store::{ListWatch, ResourceId, View};
 const FINALIZER: &str = "kubernetes";
 /// The delay before a namespace that is not yet empty is checked again.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
-/// The field manager of this controller's writes.
-const MANAGER: &str = "kube-controller-manager";
 
 /// Empties terminating namespaces until `closing` is cancelled.
 pub async fn run(api: Arc<Api>, closing: CancellationToken) {
@@ -119,7 +118,7 @@ fn edit(
 ) -> Result<(), ApiError> {
     let sub = api.registry.info(id).subresources.iter().find(|sub| sub.part == part);
     let target = Target { sub, ..Target::object(id, "", name) };
-    let options = WriteOptions { manager: MANAGER.to_owned(), ..WriteOptions::default() };
+    let options = WriteOptions { manager: keys::UPSTREAM_MANAGER.to_owned(), ..WriteOptions::default() };
     let result = verbs::change(api, &target, &options, Timestamp::now(), Rules::default(), |live| {
         let mut object = live.cloned().unwrap_or_default();
         change(&mut object);

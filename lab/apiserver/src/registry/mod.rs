@@ -7,6 +7,7 @@
 pub(crate) mod attempts;
 pub(crate) mod custom;
 pub mod error;
+pub mod fields;
 pub mod kinds;
 pub mod ledger_index;
 pub mod object;

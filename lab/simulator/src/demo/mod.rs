@@ -30,6 +30,7 @@ use crate::registry::error::ApiError;
 use crate::registry::object::meta;
 use crate::registry::table::text_table;
 use crate::registry::verbs::Api;
+use crate::workloads::replicas;
 
 const NAMESPACE: &str = "demo";
 const NAMESPACES: GroupResource = ("", "namespaces");
@@ -351,12 +352,7 @@ fn is_pending(service: &Value) -> bool {
 }
 
 fn is_ready(pod: &Value) -> bool {
-    let conditions = pod.pointer("/status/conditions").and_then(Value::as_array);
-    meta(pod, "deletionTimestamp").is_empty()
-        && conditions
-            .into_iter()
-            .flatten()
-            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+    meta(pod, "deletionTimestamp").is_empty() && replicas::is_ready(pod)
 }
 
 /// Counts the ready endpoints of Service `hello`.

@@ -15,7 +15,7 @@ use service_api::lab_nodes::{NO_NETWORK, SIMULATED};
 
 use super::SimulatedNode;
 use super::simulated_node::{GIVEN_ZONE, MAX_NODES, ZONE, numbered};
-use crate::local::{Local, NODES};
+use crate::local::{Local, NODES, ignore_not_found};
 use crate::registry::error::ApiError;
 use crate::registry::object::meta;
 use crate::registry::verbs::Api;
@@ -190,14 +190,6 @@ fn remove_key(node: &mut Value, map: &str, key: &str) {
 
 fn is_simulated(node: &Value) -> bool {
     node.pointer("/metadata/annotations").is_some_and(|annotations| annotations[SIMULATED] == "true")
-}
-
-/// Ignores the error for an object that has been deleted in the meantime.
-fn ignore_not_found<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
-    match result {
-        Err(error) if error.code() == 404 => Ok(()),
-        result => result.map(|_| ()),
-    }
 }
 
 #[cfg(test)]

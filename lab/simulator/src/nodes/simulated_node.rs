@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use service_api::address::Family;
 pub(crate) use service_api::keys::ZONE;
+use service_api::keys::{HOSTNAME, OS};
 use service_api::lab_nodes::SIMULATED;
 use thiserror::Error;
 
@@ -136,7 +137,7 @@ impl SimulatedNode {
     /// The labels that a kubelet gives its Node, and the zone.
     pub(crate) fn labels(&self) -> Value {
         let mut labels = json!({
-            "kubernetes.io/hostname": self.name, "kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64",
+            HOSTNAME: self.name, OS: "linux", "kubernetes.io/arch": "amd64",
             "beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
         });
         if let Some(zone) = &self.zone {

@@ -5,13 +5,12 @@
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
+use service_api::keys::{NOT_READY_TAINT, UNREACHABLE_TAINT};
 
 /// The effect that keeps new pods off the node.
 pub(super) const NO_SCHEDULE: &str = "NoSchedule";
 /// The effect that also evicts the pods on the node.
 pub(super) const NO_EXECUTE: &str = "NoExecute";
-const NOT_READY: &str = "node.kubernetes.io/not-ready";
-const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The taint of a cordoned node.
 pub(super) const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The taint with which an administrator declares that the node is shut down, so that its pods can be force-deleted.
@@ -19,8 +18,8 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// The node conditions that cause a taint, as (type, status, taint key).
 const CONDITIONS: [(&str, &str, &str); 6] = [
-    ("Ready", "False", NOT_READY),
-    ("Ready", "Unknown", UNREACHABLE),
+    ("Ready", "False", NOT_READY_TAINT),
+    ("Ready", "Unknown", UNREACHABLE_TAINT),
     ("MemoryPressure", "True", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "True", "node.kubernetes.io/disk-pressure"),
     ("PIDPressure", "True", "node.kubernetes.io/pid-pressure"),
@@ -89,7 +88,7 @@ pub(super) fn corrected_taints(node: &Value, now: Timestamp) -> Option<Vec<Value
     let mut taints: Vec<Value> = taints_of(node)
         .iter()
         .filter(|taint| {
-            let kept = unreported && (taint["key"] == NOT_READY || taint["key"] == UNREACHABLE);
+            let kept = unreported && (taint["key"] == NOT_READY_TAINT || taint["key"] == UNREACHABLE_TAINT);
             kept || !is_managed(taint) || required.iter().any(|required| has_key_and_effect(taint, *required))
         })
         .cloned()
@@ -192,7 +191,7 @@ mod tests {
     #[case("Unknown", json!([]), Some(vec!["node.kubernetes.io/unreachable:NoSchedule", "node.kubernetes.io/unreachable:NoExecute"]))]
     #[case("False", json!([{"key": "mine", "effect": "NoExecute"}]),
         Some(vec!["mine:NoExecute", "node.kubernetes.io/not-ready:NoSchedule", "node.kubernetes.io/not-ready:NoExecute"]))]
-    #[case("True", json!([{"key": "mine", "effect": "NoSchedule"}, {"key": UNREACHABLE, "effect": "NoExecute"}]),
+    #[case("True", json!([{"key": "mine", "effect": "NoSchedule"}, {"key": UNREACHABLE_TAINT, "effect": "NoExecute"}]),
         Some(vec!["mine:NoSchedule"]))]
     fn taints_follow_the_conditions(
         #[case] ready: &str,
@@ -214,20 +213,21 @@ mod tests {
         assert_eq!(keys_and_effects(&taints), ["node.kubernetes.io/unschedulable:NoSchedule"]);
         cordoned["spec"] = json!({"unschedulable": false, "taints": taints});
         assert_eq!(corrected_taints(&cordoned, Timestamp::UNIX_EPOCH), Some(Vec::new()));
-        let without_conditions = json!({"spec": {"taints": [{"key": NOT_READY, "effect": NO_SCHEDULE}]}});
+        let without_conditions =
+            json!({"spec": {"taints": [{"key": NOT_READY_TAINT, "effect": NO_SCHEDULE}]}});
         assert_eq!(corrected_taints(&without_conditions, Timestamp::UNIX_EPOCH), None);
     }
 
     #[rstest]
-    #[case::default(json!([{"key": UNREACHABLE, "operator": "Exists", "effect": NO_EXECUTE, "tolerationSeconds": 300}]), Some(300))]
+    #[case::default(json!([{"key": UNREACHABLE_TAINT, "operator": "Exists", "effect": NO_EXECUTE, "tolerationSeconds": 300}]), Some(300))]
     #[case::none(json!([]), Some(0))]
     #[case::forever(json!([{"operator": "Exists"}]), None)]
-    #[case::the_shortest(json!([{"operator": "Exists"}, {"key": UNREACHABLE, "operator": "Exists", "tolerationSeconds": 10}]), Some(10))]
-    #[case::other_value(json!([{"key": UNREACHABLE, "value": "x"}]), Some(0))]
+    #[case::the_shortest(json!([{"operator": "Exists"}, {"key": UNREACHABLE_TAINT, "operator": "Exists", "tolerationSeconds": 10}]), Some(10))]
+    #[case::other_value(json!([{"key": UNREACHABLE_TAINT, "value": "x"}]), Some(0))]
     fn tolerations_delay_an_eviction(#[case] tolerations: Value, #[case] seconds: Option<i64>) {
         let lost = node(
             "Unknown",
-            &json!([{"key": UNREACHABLE, "effect": NO_EXECUTE, "timeAdded": "1970-01-01T00:01:00Z"}]),
+            &json!([{"key": UNREACHABLE_TAINT, "effect": NO_EXECUTE, "timeAdded": "1970-01-01T00:01:00Z"}]),
         );
         let pod = json!({"spec": {"tolerations": tolerations}});
         let at = eviction_time(&lost, &pod, Timestamp::UNIX_EPOCH);
@@ -245,7 +245,7 @@ mod tests {
         // The taint is added shortly after the condition changes, but the node repels pods immediately.
         assert_eq!(
             untolerated_taint(&node("Unknown", &json!([])), &json!({})).unwrap()["key"],
-            json!(UNREACHABLE)
+            json!(UNREACHABLE_TAINT)
         );
     }
 }

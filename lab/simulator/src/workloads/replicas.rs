@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use serde_json::{Value, json};
+use service_api::keys;
 
+use crate::registry::fields::number;
 use crate::registry::object::meta;
 
 /// The actions for a ReplicaSet.
@@ -72,7 +74,7 @@ fn pods_to_delete(active_pods: &[&Value], sibling_pods: &[Value], count: usize) 
 /// Returns the value of `controller.kubernetes.io/pod-deletion-cost`, or 0 if it is not set.
 fn deletion_cost(pod: &Value) -> i64 {
     let annotations = pod.pointer("/metadata/annotations");
-    let text = annotations.and_then(|map| map.get("controller.kubernetes.io/pod-deletion-cost"));
+    let text = annotations.and_then(|map| map.get(keys::POD_DELETION_COST));
     text.and_then(Value::as_str).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
@@ -146,7 +148,7 @@ fn ready_condition(pod: &Value) -> Option<&Value> {
     conditions.iter().find(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-pub(super) fn is_ready(pod: &Value) -> bool {
+pub(crate) fn is_ready(pod: &Value) -> bool {
     ready_condition(pod).is_some()
 }
 
@@ -157,10 +159,6 @@ fn ready_since(pod: &Value) -> &str {
 
 pub(super) fn node(pod: &Value) -> &str {
     pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default()
-}
-
-fn number(object: &Value, pointer: &str) -> i64 {
-    object.pointer(pointer).and_then(Value::as_i64).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::replicas::owner;
 use super::template::{self, HASH_LABEL};
+use crate::registry::fields::number;
 use crate::registry::object::meta;
 
 /// The JSON pointer to a Deployment's count of ReplicaSet name collisions.
@@ -294,10 +295,6 @@ fn revision(object: &Value) -> i64 {
     let annotations = object.pointer("/metadata/annotations");
     let text = annotations.and_then(|annotations| annotations.get(REVISION)).and_then(Value::as_str);
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
-}
-
-fn number(object: &Value, pointer: &str) -> i64 {
-    object.pointer(pointer).and_then(Value::as_i64).unwrap_or_default()
 }
 
 #[cfg(test)]

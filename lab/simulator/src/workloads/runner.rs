@@ -7,13 +7,16 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use service_api::keys;
 
 use super::claims::{self, Claim, Key, Orphans};
 use super::direct::{daemon_set, job, stateful_set};
 use super::replicas;
 use super::rollout::{self, COLLISIONS, REVISION};
 use crate::events::{self, EventSubject};
-use crate::local::{DEPLOYMENTS, GroupResource, Local, NODES, PODS, REPLICA_SETS, SERVICE_ACCOUNTS};
+use crate::local::{
+    DEPLOYMENTS, GroupResource, Local, NODES, PODS, REPLICA_SETS, SERVICE_ACCOUNTS, ignore_not_found,
+};
 use crate::registry::error::ApiError;
 use crate::registry::object::{is_deleting, meta, parse, time_text};
 use crate::store::{Event, EventType, Stored};
@@ -131,9 +134,8 @@ impl Queues {
         }
         // Find a pod's StatefulSet through the pod's label, because a released pod has no owner reference. The StatefulSet must still
         // learn when such a pod is deleted, because only then can it create a replacement with the same name.
-        if let Some((set, _)) = object["metadata"]["labels"][stateful_set::POD_NAME_LABEL]
-            .as_str()
-            .and_then(|name| name.rsplit_once('-'))
+        if let Some((set, _)) =
+            object["metadata"]["labels"][keys::POD_NAME].as_str().and_then(|name| name.rsplit_once('-'))
         {
             self.pod_owners.insert((STATEFUL_SETS, (namespace.to_owned(), set.to_owned())));
         }
@@ -425,13 +427,5 @@ impl Runner<'_> {
             Err(error) if error.code() == 404 => Ok(None),
             Err(error) => Err(error),
         }
-    }
-}
-
-/// Ignores the error for an object that has been deleted in the meantime.
-fn ignore_not_found<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
-    match result {
-        Err(error) if error.code() == 404 => Ok(()),
-        result => result.map(|_| ()),
     }
 }

@@ -9,7 +9,7 @@ use super::{
     model::{
         BaseKind, Chain, Container, Element, Key, KeyShape, Rule, Side, Statement, Verdict, family_word,
     },
-    render::{hook_word, icmp_word},
+    render::{address_type, hook_word, icmp_word},
 };
 use crate::{
     endpoint::EndpointAddress,
@@ -57,13 +57,6 @@ fn objects(table: &Table, family: Family) -> Vec<Value> {
 #[allow(clippy::needless_pass_by_value)]
 fn add(kind: &str, object: Value) -> Value {
     json!({"add": {kind: object}})
-}
-
-const fn address_type(family: Family) -> &'static str {
-    match family {
-        Family::V4 => "ipv4_addr",
-        Family::V6 => "ipv6_addr",
-    }
 }
 
 fn container_object(container: Container, family: Family) -> Value {

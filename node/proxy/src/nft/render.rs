@@ -139,7 +139,7 @@ pub(super) const fn icmp_word(family: Family) -> &'static str {
     }
 }
 
-const fn address_type(family: Family) -> &'static str {
+pub(super) const fn address_type(family: Family) -> &'static str {
     match family {
         Family::V4 => "ipv4_addr",
         Family::V6 => "ipv6_addr",

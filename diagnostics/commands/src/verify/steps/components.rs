@@ -10,6 +10,7 @@ use futures::future::try_join_all;
 use serde_json::{Value as Json, json};
 use service_allocators::load_balancer::ASSIGNED_CONDITION;
 use service_allocators::pools::Value;
+use service_api::keys;
 use service_endpoints::health::annotation::ORIGINAL_CONDITIONS;
 
 use crate::verify::api::{Response, condition, is_ready, name_of, text};
@@ -89,7 +90,7 @@ pub(super) async fn call_webhook(run: &Context<'_>) -> Outcome<()> {
 /// request cannot show this, because the webhook may fail open, and changes a Service only if a rule applies.
 fn with_marked_port(mut service: Json) -> Json {
     service["spec"]["ports"] = json!([{"port": 80, "nodePort": MARKED_PORT}]);
-    service["status"] = status_with("service-control-plane.io/Chosen", &MARKED_PORT.to_string());
+    service["status"] = status_with(keys::CHOSEN_CONDITION, &MARKED_PORT.to_string());
     service
 }
 

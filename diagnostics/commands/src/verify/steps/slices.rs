@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
 use service_allocators::Family;
-use service_api::keys::{HEADLESS, PROXY_NAME, SERVICE_NAME, ZONE};
+use service_api::keys::{HEADLESS, PROXY_NAME, SERVICE_NAME, UPSTREAM_MANAGER, ZONE};
 use service_controller::controller::ControllerId;
 
 use crate::verify::api::{NAMESPACES, items, name_of, text};
@@ -64,7 +64,7 @@ async fn find_writers(
         let has_replacement = is_replaced || managers.contains(CONTROLLERS);
         // kube-controller-manager must no longer run this controller. Otherwise every step would pass, even with a broken replacement.
         ensure(
-            !(has_replacement && managers.contains("kube-controller-manager")),
+            !(has_replacement && managers.contains(UPSTREAM_MANAGER)),
             format!("only the installed {CONTROLLERS} to run {name}"),
             format!("{noun} written by kube-controller-manager; add -{name} to its --controllers"),
         )?;

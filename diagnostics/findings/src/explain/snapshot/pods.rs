@@ -111,10 +111,7 @@ impl Snapshot {
     /// share that profile.
     fn keep_profile(&mut self, namespace: &Text, pod: &Pod, labels: &Labels, json: &[u8]) {
         let key = (Arc::clone(namespace), Arc::clone(&pod.name));
-        let workload = match labels
-            .get("statefulset.kubernetes.io/pod-name")
-            .and_then(|_| labels.get("controller-revision-hash"))
-        {
+        let workload = match labels.get(keys::POD_NAME).and_then(|_| labels.get("controller-revision-hash")) {
             Some(revision) => (Arc::clone(namespace), revision.to_string(), None),
             None => (
                 Arc::clone(namespace),

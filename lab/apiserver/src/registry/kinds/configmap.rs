@@ -6,6 +6,7 @@ use service_api::meta::Naming;
 use service_api::names::config_map_key;
 
 use super::meta;
+use crate::registry::fields::flag;
 use crate::registry::strategy::{Strategy, Subresource};
 
 /// The maximum total size of the values, in bytes.
@@ -24,8 +25,8 @@ impl Strategy for ConfigMap {
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
         let mut field_errors = meta::update_errors(new, old);
-        if is_immutable(old) {
-            if !is_immutable(new) {
+        if flag(old, "/immutable") {
+            if !flag(new, "/immutable") {
                 field_errors
                     .push(errors::forbidden("immutable", "field is immutable when `immutable` is set"));
             }
@@ -38,10 +39,6 @@ impl Strategy for ConfigMap {
         field_errors.extend(data_errors(new));
         field_errors
     }
-}
-
-fn is_immutable(obj: &Value) -> bool {
-    obj.get("immutable").and_then(Value::as_bool).unwrap_or_default()
 }
 
 fn entries<'a>(obj: &'a Value, field: &str) -> Option<&'a Map<String, Value>> {

@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 use service_api::errors::{self, FieldErrors};
 use service_api::{crds, names, status};
 
-use super::fields::{default_fields, list, text};
 use super::generic::Generic;
 use super::loadbalancerpool;
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
+use crate::registry::fields::{default_fields, list, text};
 use crate::registry::object;
 use crate::registry::schema_defaults::{MAX_ADDED_BYTES, SchemaDefaults};
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};

@@ -3,8 +3,10 @@
 use serde_json::{Value, json};
 use service_api::errors::{self, BadValue, FieldErrors, Path};
 
-use super::fields::{bump_generation, copy_field, default_fields, default_texts, set_generation, text};
 use super::workload;
+use crate::registry::fields::{
+    bump_generation, copy_field, copy_metadata_field, default_fields, default_texts, set_generation, text,
+};
 use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of Deployment.
@@ -67,8 +69,8 @@ impl Strategy for Deployment {
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
         if sub == Subresource::Status {
             copy_field(new, old, "spec");
-            super::fields::copy_metadata_field(new, old, "labels");
-            super::fields::copy_metadata_field(new, old, "generation");
+            copy_metadata_field(new, old, "labels");
+            copy_metadata_field(new, old, "generation");
             return;
         }
         copy_field(new, old, "status");

@@ -9,7 +9,7 @@ use service_api::errors::{self, BadValue, FieldErrors};
 use service_api::meta::IMMUTABLE;
 use service_api::names;
 
-use super::fields::{is_unset, text};
+use crate::registry::fields::{is_unset, text};
 
 /// The maximum length of `reason`, `action` and `reportingInstance`, in bytes.
 const MAX_FIELD_BYTES: usize = 128;

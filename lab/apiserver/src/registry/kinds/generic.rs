@@ -5,8 +5,8 @@ use service_api::errors::FieldErrors;
 use service_api::meta::Naming;
 use service_api::names;
 
-use super::fields::{bump_generation, copy_field, copy_metadata_field, set_generation, text};
 use super::{meta, resourcequota};
+use crate::registry::fields::{bump_generation, copy_field, copy_metadata_field, set_generation, text};
 use crate::registry::strategy::{Strategy, Subresource};
 
 const RBAC: &str = "rbac.authorization.k8s.io";

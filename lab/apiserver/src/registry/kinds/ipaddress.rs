@@ -14,10 +14,10 @@ use service_api::keys::IP_FAMILY;
 use service_api::keys::IPADDRESS_MANAGED_BY;
 pub(crate) use service_api::keys::IPADDRESS_MANAGER as MANAGER;
 
-use super::fields::text;
 use super::typed;
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
+use crate::registry::fields::text;
 use crate::registry::ledger_index::Allocation;
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
 

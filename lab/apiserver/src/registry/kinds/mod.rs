@@ -11,7 +11,6 @@ pub(crate) mod endpointslice;
 mod entries;
 pub(crate) mod event;
 mod event_rules;
-mod fields;
 pub(super) mod generic;
 pub(crate) mod ipaddress;
 pub(crate) mod lease;

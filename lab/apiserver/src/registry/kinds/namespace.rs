@@ -6,9 +6,9 @@ use service_api::keys::NAMESPACE_NAME;
 use service_api::meta::{Naming, validate_finalizer_name};
 use service_api::status;
 
-use super::fields::{copy_field, default_fields, list, object_at, text};
 use super::meta;
 use crate::registry::error::ApiError;
+use crate::registry::fields::{copy_field, default_fields, list, object_at, text};
 use crate::registry::strategy::{Strategy, Subresource};
 
 /// The finalizer in `spec` that the namespace controller removes last.

@@ -8,9 +8,9 @@ use service_api::errors::{self, BadValue, FieldErrors, Path};
 use service_api::meta::Naming;
 use service_api::names;
 
-use super::fields::{copy_field, default_fields, list, text};
 use super::meta;
 use super::pod_validate::effect_errors;
+use crate::registry::fields::{copy_field, default_fields, list, text};
 use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of Node. Unlike most kinds, a Node may be created with a status.

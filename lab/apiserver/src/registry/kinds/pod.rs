@@ -6,11 +6,9 @@ use std::collections::HashSet;
 
 use serde_json::{Value, json};
 use service_api::errors::{self, BadValue, FieldError, FieldErrors, Path};
+use service_api::keys;
 use service_api::meta::Naming;
 
-use super::fields::{
-    bump_generation, copy_field, copy_metadata_field, default_fields, list, object_at, set_generation, text,
-};
 use super::meta;
 use super::pod_parts;
 use super::pod_spec::{default_pod_spec, qos_class};
@@ -20,6 +18,10 @@ use super::pod_warnings::spec_warnings;
 use super::topology;
 use crate::pod_annotations;
 use crate::registry::error::ApiError;
+use crate::registry::fields::{
+    bump_generation, copy_field, copy_metadata_field, default_fields, each_mut, list, object_at,
+    set_generation, text,
+};
 use crate::registry::strategy::{Context, Strategy, Subresource};
 use crate::registry::{Registry, Tx};
 
@@ -177,7 +179,7 @@ fn add_default_tolerations(spec: &mut Value) {
     let tolerates_all = list(spec, "/tolerations").iter().any(|toleration| {
         text(toleration, "/key").is_empty() && matches!(text(toleration, "/effect"), "" | "NoExecute")
     });
-    let missing: Vec<Value> = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"]
+    let missing: Vec<Value> = [keys::NOT_READY_TAINT, keys::UNREACHABLE_TAINT]
         .into_iter()
         .filter(|key| !tolerates_all && !tolerated_keys.iter().any(|tolerated| tolerated == key))
         .map(|key| json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}))
@@ -278,7 +280,7 @@ fn spec_update_errors(new: &Value, old: &Value) -> FieldErrors {
     }
     for containers in ["/containers", "/initContainers"] {
         let images: Vec<Value> = list(&before, containers).to_vec();
-        for (container, before) in super::fields::each_mut(&mut comparable, containers).zip(&images) {
+        for (container, before) in each_mut(&mut comparable, containers).zip(&images) {
             copy_field(container, before, "image");
         }
     }
@@ -314,7 +316,7 @@ fn deletion_cost_errors(pod: &Value) -> FieldErrors {
     if cost.is_empty() || canonical {
         return FieldErrors::new();
     }
-    let path = Path::root("metadata").child("annotations").key("controller.kubernetes.io/pod-deletion-cost");
+    let path = Path::root("metadata").child("annotations").key(keys::POD_DELETION_COST);
     vec![errors::invalid(path, cost, "must be a 32bit integer")].into()
 }
 

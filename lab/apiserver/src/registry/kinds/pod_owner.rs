@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 use service_api::errors::{self, FieldErrors};
 
-use super::fields::{default_fields, list, text};
 use super::generic::Generic;
 use super::pod_spec::default_pod_spec;
 use super::workload;
+use crate::registry::fields::{default_fields, list, text};
 use crate::registry::strategy::{Strategy, Subresource};
 
 const GENERIC: Generic = Generic { namespaced: true, has_status: true };

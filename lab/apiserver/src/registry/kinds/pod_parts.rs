@@ -8,13 +8,13 @@ use serde_json::Value;
 use service_api::errors::{self, FieldErrors, Path};
 use service_api::names;
 
-use super::fields::{each_mut, list, text};
 use super::pod_spec::qos_class;
+use crate::registry::fields::{copy_field, each_mut, list, text};
 
 /// Keeps the ephemeral containers of `new`, and takes the rest of the spec from `old`.
 pub(super) fn keep_only_ephemeral_changes(new: &mut Value, old: &Value) {
     let sent = std::mem::replace(&mut new["spec"], old["spec"].clone());
-    super::fields::copy_field(&mut new["spec"], &sent, "ephemeralContainers");
+    copy_field(&mut new["spec"], &sent, "ephemeralContainers");
 }
 
 /// Keeps the container resources and resize policies of `new`, and takes the rest of the spec from `old`.
@@ -26,7 +26,7 @@ pub(super) fn keep_only_resource_changes(new: &mut Value, old: &Value) {
             let name = text(container, "/name").to_owned();
             let Some(requested) = sent.iter().find(|sent| text(sent, "/name") == name) else { continue };
             for field in ["resources", "resizePolicy"] {
-                super::fields::copy_field(container, requested, field);
+                copy_field(container, requested, field);
             }
         }
     }

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use super::fields::{default_fields, default_texts, each_mut, is_unset, list, text};
+use crate::registry::fields::{default_fields, default_texts, each_mut, is_unset, list, text};
 
 /// Applies the defaults of a pod spec.
 pub(super) fn default_pod_spec(spec: &mut Value) {

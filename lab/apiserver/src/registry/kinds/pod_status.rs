@@ -7,7 +7,7 @@ use service_api::address::{Family, parse_lenient, validate_ip};
 use service_api::errors::{self, BadValue, FieldErrors, Path};
 use service_api::names;
 
-use super::fields::{list, text};
+use crate::registry::fields::{list, text};
 
 /// Validates the status of `pod`.
 pub(super) fn validate(pod: &Value) -> FieldErrors {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use service_api::errors::{self, BadValue, FieldErrors, Path};
 use service_api::names;
 
-use super::fields::{list, text};
+use crate::registry::fields::{flag, list, text};
 
 /// The kind of object that contains a pod spec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,10 +89,6 @@ fn hostname_override_errors(spec: &Value, path: &Path, field_errors: &mut FieldE
             field_errors.push(errors::forbidden(path, detail));
         }
     }
-}
-
-fn flag(object: &Value, pointer: &str) -> bool {
-    object.pointer(pointer).and_then(Value::as_bool).unwrap_or_default()
 }
 
 fn number(object: &Value, field: &str) -> i64 {

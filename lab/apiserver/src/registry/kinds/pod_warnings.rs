@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use serde_json::Value;
 use service_api::errors::Path;
 
-use super::fields::{list, text};
+use crate::registry::fields::{list, text};
 
 /// Texts for `Warning` headers about the spec at `path`.
 pub(super) fn spec_warnings(spec: &Value, path: &Path) -> Vec<String> {

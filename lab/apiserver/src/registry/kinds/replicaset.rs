@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use service_api::errors::FieldErrors;
 
-use super::fields::{bump_generation, copy_field, copy_metadata_field, set_generation};
 use super::workload;
+use crate::registry::fields::{bump_generation, copy_field, copy_metadata_field, set_generation};
 use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of ReplicaSet.

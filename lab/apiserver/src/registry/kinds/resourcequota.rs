@@ -6,9 +6,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use service_api::status;
 
-use super::fields::{list, text};
 use crate::decode::quantity;
 use crate::registry::error::ApiError;
+use crate::registry::fields::{list, text};
 use crate::registry::strategy::Context;
 use crate::registry::{Tx, object};
 

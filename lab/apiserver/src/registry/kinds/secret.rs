@@ -8,9 +8,9 @@ use service_api::errors::{self, FieldErrors, Path};
 use service_api::meta::Naming;
 use service_api::names::config_map_key;
 
-use super::fields::text;
 use super::meta;
 use crate::decode::scan;
+use crate::registry::fields::{flag, text};
 use crate::registry::strategy::{Strategy, Subresource};
 
 /// The maximum total size of the values, in bytes.
@@ -46,9 +46,9 @@ impl Strategy for Secret {
         if text(new, "/type") != text(old, "/type") {
             field_errors.push(errors::invalid("type", text(new, "/type"), "field is immutable"));
         }
-        if is_immutable(old) {
+        if flag(old, "/immutable") {
             let detail = "field is immutable when `immutable` is set";
-            if !is_immutable(new) {
+            if !flag(new, "/immutable") {
                 field_errors.push(errors::forbidden("immutable", detail));
             }
             if !data(new).eq(data(old)) {
@@ -84,10 +84,6 @@ fn base64(bytes: &[u8]) -> String {
 fn decode_base64(encoded: &str) -> Vec<u8> {
     use base64::Engine as _;
     base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default()
-}
-
-fn is_immutable(obj: &Value) -> bool {
-    obj.get("immutable").and_then(Value::as_bool).unwrap_or_default()
 }
 
 fn data(obj: &Value) -> impl Iterator<Item = (&String, &str)> {

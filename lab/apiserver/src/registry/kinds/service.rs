@@ -20,13 +20,13 @@ use service_api::address::Family;
 use service_api::errors::FieldErrors;
 use service_api::{crds, service, status};
 
-use super::fields::text;
 use super::{
     deferred, ipaddress, nodeport, resourcequota, service_admission, service_log, service_size, typed,
 };
 use crate::registry::Tx;
 use crate::registry::attempts::ExplicitValues;
 use crate::registry::error::ApiError;
+use crate::registry::fields::text;
 use crate::registry::ledger_index::Allocation;
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
 use crate::store::Stored;

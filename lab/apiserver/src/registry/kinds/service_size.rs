@@ -8,8 +8,8 @@ use service_api::errors::{self, FieldErrors, Path};
 use service_api::meta::Naming;
 use service_api::service;
 
-use super::fields::list;
 use super::{meta, typed};
+use crate::registry::fields::list;
 
 /// A Service with more ports or metadata entries than this is validated before allocation.
 const EARLY_VALIDATION_THRESHOLD: usize = 500;

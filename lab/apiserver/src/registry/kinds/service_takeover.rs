@@ -12,10 +12,10 @@ use service_allocators::pools::{Value, values_of};
 use service_allocators::{Plan, PortSharing, ServiceKey};
 use service_api::crds;
 
-use super::fields::text;
 use super::service::{namespace_of, read, stage_addresses, stage_ports};
 use super::{ipaddress, nodeport, service_admission, service_log};
 use crate::registry::error::ApiError;
+use crate::registry::fields::text;
 use crate::registry::ledger_index::is_controller_managed;
 use crate::registry::strategy::Context;
 use crate::registry::{Tx, object};

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use service_api::keys;
 
-use super::fields::object_at;
+use crate::registry::fields::object_at;
 use crate::registry::{Registry, Tx};
 
 /// The node labels that are copied.

@@ -7,12 +7,12 @@ use service_api::errors::{self, BadValue, FieldErrors, Path};
 use service_api::meta::{Naming, validate_annotations, validate_labels};
 use service_api::names::{label_value, qualified_name};
 
-use super::fields::{default_fields, is_unset, list, object_at, text};
 use super::meta;
 use super::pod_spec::default_pod_spec;
 use super::pod_validate::{self, SpecOwner};
 use super::pod_warnings::spec_warnings;
 use crate::pod_annotations;
+use crate::registry::fields::{default_fields, is_unset, list, object_at, text};
 use crate::registry::strategy::Subresource;
 
 /// Applies the defaults of the fields that both Deployment and ReplicaSet have.

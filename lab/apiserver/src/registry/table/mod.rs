@@ -14,6 +14,8 @@ mod workload;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::fields::{list, number, text};
+
 pub(crate) use columns::Column;
 pub(crate) use duration::since;
 pub use text::text_table;
@@ -68,18 +70,6 @@ pub(crate) fn table_of(kind: &str) -> &'static Table {
         "ServicePool" | "LoadBalancerPool" => &own::SERVICE_POOL,
         _ => &cluster::FALLBACK,
     }
-}
-
-fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
-fn number(object: &Value, pointer: &str) -> i64 {
-    object.pointer(pointer).and_then(Value::as_i64).unwrap_or_default()
-}
-
-fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
-    object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
 fn or_none(text: &str) -> Value {

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{PodSpec, PodStatus};
 use serde_json::{Value, json};
 
 use super::{Column, Row, Table, age, list, name, number, or_none, since, text};
+use crate::registry::fields::flag;
 
 pub(super) static POD: Table = Table { columns: || &POD_COLUMNS, row: pod };
 pub(super) static DEPLOYMENT: Table = Table { columns: || &DEPLOYMENT_COLUMNS, row: deployment };
@@ -178,10 +179,6 @@ fn termination_reason(terminated: &Value) -> String {
         ("", signal, _) => format!("Signal:{signal}"),
         (reason, _, _) => reason.to_owned(),
     }
-}
-
-fn flag(object: &Value, pointer: &str) -> bool {
-    object.pointer(pointer).and_then(Value::as_bool).unwrap_or_default()
 }
 
 fn is_true(condition: &Value, kind: &str) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use service_api::keys;
 
 use super::{
     MAX_CREATES_PER_RECONCILE, Plan, REVISION_LABEL, count, elements, has_revision, is_available,
@@ -10,9 +11,6 @@ use super::{
 };
 use crate::registry::object::meta;
 use crate::workloads::replicas::is_active;
-
-/// The label with a pod's own name, for Services that select one replica.
-pub(in crate::workloads) const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
 /// Returns the ordinal in a pod name of the form `<StatefulSet name>-<ordinal>`, or `None` for any other name.
 pub(in crate::workloads) fn ordinal(set: &Value, pod: &str) -> Option<usize> {
@@ -65,8 +63,8 @@ fn add_pod(plan: &mut Plan<'_>, set: &Value, ordinal: usize, revision: &str) {
     let mut pod = new_pod(set, "StatefulSet");
     pod["metadata"]["name"] = json!(name);
     let labels = &mut pod["metadata"]["labels"];
-    labels[POD_NAME_LABEL] = json!(name);
-    labels["apps.kubernetes.io/pod-index"] = json!(ordinal.to_string());
+    labels[keys::POD_NAME] = json!(name);
+    labels[keys::POD_INDEX] = json!(ordinal.to_string());
     labels[REVISION_LABEL] = json!(revision);
     pod["spec"]["hostname"] = json!(name);
     pod["spec"]["subdomain"] = set["spec"]["serviceName"].clone();

@@ -3,12 +3,22 @@
 use serde_json::{Map, Value};
 
 /// The text at a JSON pointer; empty when there is none.
-pub(crate) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
+pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
+/// The integer at a JSON pointer; zero when there is none.
+pub fn number(object: &Value, pointer: &str) -> i64 {
+    object.pointer(pointer).and_then(Value::as_i64).unwrap_or_default()
+}
+
+/// The boolean at a JSON pointer; false when there is none.
+pub(crate) fn flag(object: &Value, pointer: &str) -> bool {
+    object.pointer(pointer).and_then(Value::as_bool).unwrap_or_default()
+}
+
 /// The list at a JSON pointer; empty when there is none.
-pub(crate) fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
+pub fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
@@ -91,7 +101,7 @@ pub(crate) fn set_generation(object: &mut Value, generation: i64) {
 
 /// Sets the generation of `new` to the generation of `old`, plus one if `changed` is set.
 pub(crate) fn bump_generation(new: &mut Value, old: &Value, changed: bool) {
-    let before = old.pointer("/metadata/generation").and_then(Value::as_i64).unwrap_or_default();
+    let before = number(old, "/metadata/generation");
     set_generation(new, before + i64::from(changed));
 }
 
