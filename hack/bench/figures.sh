@@ -12,6 +12,7 @@
 #   packet-loss    false moves under broadcast loss, next to keepalived
 #   dead-node      failed connections after a Node loses power, next to upstream with two grace periods; needs cgroup v1
 #   silent-nodes   the cost of --withdraw-unreachable-nodes, next to the flag turned off
+#   many-services  the web UI's first viewer, `check` next to kubectl, and the export next to `ranges`
 #   health         health checks, which have no peer
 #   check          how `check` scales, which has no peer
 #   logs           how `logs` scales, which has no peer
@@ -23,7 +24,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-groups=(allocation controllers admission faults proxy load-balancer packet-loss dead-node silent-nodes health check logs growth soak)
+groups=(allocation controllers admission faults proxy load-balancer packet-loss dead-node silent-nodes many-services health check logs growth soak)
 (($#)) || set -- "${groups[@]}"
 for group; do
     if [[ " ${groups[*]} " != *" $group "* ]]; then
@@ -73,6 +74,7 @@ for group; do
     packet-loss) hack/bench/failover.py --soak 600 --busy-loops 0 --broadcast-loss 20 ;;
     dead-node) hack/bench/dead-node.sh ;;
     silent-nodes) hack/bench/silent_nodes.py ;;
+    many-services) hack/bench/many_services.py "$SCM_BINARY" ;;
     health) hack/bench/health.py "$SCM_BINARY" ;;
     check) hack/bench/check.py 1000 10000 ;;
     logs) hack/bench/logs.py ;;

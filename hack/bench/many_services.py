@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Measures two waits on a lab with many Services, each of which has an EndpointSlice.
+"""Measures three waits on a lab with many Services, each of which has an EndpointSlice.
 
 Usage: hack/bench/many_services.py BINARY...
 
 The first is the time until the first viewer of `run --page` has all rows. The second is that of `check` on kubectl's YAML dump of the
-Services, next to `kubectl label --local`. The programs take turns, and the first binary also serves the lab. SERVICES (default 5000)
-and RUNS (default 9) set the size and the number of runs, whose medians are printed.
+Services, next to `kubectl label --local`. The third is that of the first binary's `ranges --export`, next to `ranges`. The programs take
+turns, and the first binary also serves the lab. SERVICES (default 5000) and RUNS (default 9) set the size and the number of runs, whose
+medians are printed.
 """
 
 import http.client
@@ -110,6 +111,8 @@ def main(binaries: list[str]) -> None:
             populate(port)
             dump.write_bytes(subprocess.check_output(["kubectl", f"--kubeconfig={kubeconfig}", "get", "services", "-A", "-oyaml"]))
             compare("First viewer", {binary: partial(first_viewer, binary, directory) for binary in binaries})
+            ranges = [binaries[0], "ranges", f"--kubeconfig={kubeconfig}"]
+            compare("Ranges", {"ranges": partial(timed, ranges), "ranges --export": partial(timed, [*ranges, "--export"])})
         commands = {binary: [binary, "check", "-A", "-f", str(dump)] for binary in binaries}
         commands["kubectl label --local"] = ["kubectl", "label", "--local", "-f", str(dump), "a=b", "-oname"]
         compare("YAML dump", {name: partial(timed, command) for name, command in commands.items()})
