@@ -313,8 +313,9 @@ impl Policy<'_> {
             for (mode, segment) in self.ledger.segments_of(kind).within(keys.clone()) {
                 runs.extend(parts.split(segment.0.max(keys.start), segment.1.min(keys.end)).map(
                     |(pool, keys)| {
-                        let is_confined =
-                            confining.is_some_and(|confining| self.pools.is_confined(confining, pool));
+                        let is_confined = confining
+                            .is_some_and(|confining| self.pools.is_confined(confining, pool))
+                            || pool.is_some_and(|id| self.pools.displacing_pool(kind, id).is_some());
                         Run {
                             band,
                             keys,

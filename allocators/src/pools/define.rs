@@ -205,10 +205,35 @@ impl Definition {
             && self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(namespace))
     }
 
+    /// The selectors of Services and of namespaces, or `None` if the pool selects nothing.
+    fn selectors(&self) -> Option<[&Selector; 2]> {
+        Some([self.service_selector.as_ref()?, self.namespace_selector.as_ref()?])
+    }
+
     pub(super) fn selects_every_service(&self) -> bool {
-        [&self.service_selector, &self.namespace_selector]
-            .into_iter()
-            .all(|selector| selector.as_ref().is_some_and(Selector::is_empty))
+        self.selectors().is_some_and(|selectors| selectors.into_iter().all(Selector::is_empty))
+    }
+
+    /// Whether the pool selects every Service that `other` selects.
+    pub(super) fn selects_all_of(&self, other: &Self) -> bool {
+        let both = self.selectors().zip(other.selectors());
+        both.is_some_and(|(own, other)| own.into_iter().zip(other).all(|(own, other)| own.covers(other)))
+    }
+
+    /// Whether the pool selects no Service that `other` selects.
+    pub(super) fn selects_none_of(&self, other: &Self) -> bool {
+        let both = self.selectors().zip(other.selectors());
+        both.is_none_or(|(own, other)| own.into_iter().zip(other).any(|(own, other)| own.excludes(other)))
+    }
+
+    /// Whether both pools list some value of this kind.
+    pub(super) fn overlaps(&self, other: &Self, kind: Kind) -> bool {
+        self.ranges.iter().filter(|own| own.kind == kind).any(|own| {
+            other
+                .ranges
+                .iter()
+                .any(|range| range.kind == kind && range.first < own.end && own.first < range.end)
+        })
     }
 
     /// Of two pools, the one with the smaller rank takes precedence.

@@ -70,6 +70,17 @@ impl SelectorIndex {
         labelled.chain(&self.others).copied()
     }
 
+    /// The pools that may select every Service that has the `required` labels.
+    pub(super) fn wider_than<'a>(
+        &'a self,
+        required: &'a [RequiredLabel],
+    ) -> impl Iterator<Item = PoolId> + 'a {
+        let labelled = required.iter().filter_map(|RequiredLabel { object, key, values }| {
+            Some(self.filed_under(*object, key, values.first()?))
+        });
+        labelled.flatten().chain(&self.others).copied()
+    }
+
     fn filed_under(&self, object: usize, key: &str, value: &str) -> &[PoolId] {
         self.by_label[object].get(key).and_then(|by_value| by_value.get(value)).map_or(&[], Vec::as_slice)
     }

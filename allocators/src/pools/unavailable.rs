@@ -33,8 +33,8 @@ pub enum Unavailable {
     /// The status of this pool does not list all values that are cooling down.
     #[error("possibly cooling down, because the status of {0} lists only the latest {MAX_COOLING} releases")]
     MaybeCooling(String),
-    /// This ServicePool keeps every Service from values other than its own and those of the pools before it.
-    #[error("outside of ServicePool {0}, which selects every Service and forbids fallback")]
+    /// This ServicePool keeps the Services that could otherwise get the value to its own values.
+    #[error("outside of ServicePool {0}, which forbids fallback and selects every eligible Service")]
     Confined(String),
     /// The ranges that contain the value are not ready, or are being deleted.
     #[error("its range is not ready or is being deleted")]
@@ -110,7 +110,29 @@ impl Pools {
 
     /// The pool that keeps every Service from the values of `pool`, or from those outside all pools.
     pub(super) fn pool_confining(&self, kind: Kind, pool: Option<PoolId>) -> Option<PoolId> {
-        self.confining_pool(kind).filter(|confining| self.is_confined(*confining, pool))
+        let confining = self.confining_pool(kind).filter(|confining| self.is_confined(*confining, pool));
+        confining.or_else(|| self.displacing_pool(kind, pool?))
+    }
+
+    /// The pool without fallback that takes all members of the exclusive pool `id`, so that no Service can get the values of `id`.
+    pub(super) fn displacing_pool(&self, kind: Kind, id: PoolId) -> Option<PoolId> {
+        let pool = Some(self.definition(id)).filter(|pool| pool.exclusive)?;
+        let displacing = self.selectors.wider_than(&pool.required_labels).filter(|wider| {
+            let other = self.definition(*wider);
+            other.rank() < pool.rank()
+                && other.has(kind)
+                && !self.allows_fallback(*wider)
+                && other.selects_all_of(pool)
+        });
+        let displacing = displacing.min_by_key(|wider| self.definition(*wider).rank())?;
+        let lets_some_fall_back = self.ids().take_while(|earlier| *earlier != displacing).any(|earlier| {
+            let other = self.definition(earlier);
+            other.has(kind) && self.allows_fallback(earlier) && !other.selects_none_of(pool)
+        });
+        // The members of a later exclusive pool may request the values that it lists.
+        let mut later = self.ids().skip_while(|earlier| *earlier != id).skip(1).map(|id| self.definition(id));
+        let is_shared = later.any(|other| other.exclusive && other.overlaps(pool, kind));
+        (!lets_some_fall_back && !is_shared).then_some(displacing)
     }
 
     /// [`Unavailable::Confined`], if that applies to the values of the pool `name`.

@@ -123,6 +123,28 @@ impl Selector {
         self.requirements.iter().all(|r| r.matches(labels))
     }
 
+    /// Whether every object that `other` matches also matches this selector. Comparisons of numbers are not supported.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.requirements.iter().all(|requirement| !other.permits(requirement, false))
+    }
+
+    /// Whether no object matches both selectors, because `other` rules out one of the conditions.
+    pub fn excludes(&self, other: &Self) -> bool {
+        self.requirements.iter().any(|requirement| !other.permits(requirement, true))
+    }
+
+    /// Whether a matching object can meet the condition, or, without `is_met`, can fail it.
+    fn permits(&self, requirement: &Requirement, is_met: bool) -> bool {
+        let own = || self.requirements.iter().filter(|own| own.key == requirement.key);
+        let listed = own().chain([requirement]).filter_map(|requirement| match &requirement.operator {
+            Operator::In(values) | Operator::NotIn(values) => Some(values),
+            _ => None,
+        });
+        // No valid label has the value `?`, so it stands for all values that are not listed.
+        let mut values = listed.flatten().map(|value| Some(value.as_str())).chain([None, Some("?")]);
+        values.any(|value| requirement.holds(value) == is_met && own().all(|own| own.holds(value)))
+    }
+
     /// Whether every object matches.
     pub fn is_empty(&self) -> bool {
         self.requirements.is_empty()

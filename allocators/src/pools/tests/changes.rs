@@ -311,6 +311,18 @@ impl Model {
         if before.any(|other| other.tier.is_none()) {
             return Vec::new();
         }
+        // Only its members, and those of a later exclusive pool that shares its ports, can get the ports of an exclusive pool.
+        // The manual's limit applies: one pool must take all members alone.
+        let is_displaced = (self.pools.iter().take_while(|other| other.name != pool.name))
+            .filter(|other| pool.tier.is_none_or(|tier| other.selects(tier)))
+            .take_while(|other| !other.allows_fallback)
+            .any(|other| other.tier.is_none() || other.tier == pool.tier);
+        let mut later = self.pools.iter().skip_while(|other| other.name != pool.name).skip(1);
+        let is_shared = later
+            .any(|other| other.is_exclusive && pool.ports.clone().any(|port| other.ports.contains(&port)));
+        if pool.is_exclusive && is_displaced && !is_shared {
+            return Vec::new();
+        }
         let is_free = |port: &u16| {
             self.listing(*port).next().is_some_and(|first| first.name == pool.name)
                 && !self.is_allocated(*port)

@@ -61,6 +61,46 @@ fn a_pool_behind_a_strict_pool_for_every_service_has_no_free_value() {
     assert_eq!(cluster.pools.why_confined("gold", Kind::Port), Some(Unavailable::Confined("all".to_owned())));
 }
 
+/// `more` is an exclusive pool for the tier `gold`. The pool `first` precedes it, and `other` changes who can get its values.
+#[rstest]
+#[case::the_same_selector(json!({}), None, false)]
+#[case::a_wider_selector(tiers("In", &["silver", "gold"]), None, false)]
+#[case::a_selector_that_excludes_another_tier(tiers("NotIn", &["silver"]), None, false)]
+#[case::a_selector_that_excludes_this_tier(tiers("NotIn", &["gold"]), None, true)]
+#[case::only_some_namespaces(json!({"namespaceSelector": {"matchLabels": {"team": "red"}}}), None, true)]
+#[case::fallback(json!({"fallback": "Allowed"}), None, true)]
+#[case::an_earlier_pool_for_others(json!({}), Some(team("silver", 30020, 30029, &json!({"priority": 2}))), false)]
+#[case::an_earlier_pool_with_fallback(json!({}), Some(team("any", 30020, 30029, &json!({"priority": 2, "serviceSelector": {}}))), true)]
+#[case::a_later_exclusive_pool_with_its_values(json!({}), Some(team("silver", 30010, 30019, &json!({"exclusive": true}))), true)]
+fn an_exclusive_pool_has_no_free_value_if_a_strict_pool_takes_all_its_members(
+    #[case] change: serde_json::Value,
+    #[case] other: Option<ServicePool>,
+    #[case] is_free: bool,
+) {
+    let gold = json!({"matchLabels": {"tier": "gold"}});
+    let mut first = json!({"serviceSelector": gold, "priority": 1, "fallback": "Forbidden"});
+    first.as_object_mut().unwrap().extend(change.as_object().cloned().unwrap());
+    let more = team("more", 30010, 30019, &json!({"serviceSelector": gold, "exclusive": true}));
+    let pools: Vec<_> = [team("first", 30000, 30009, &first), more].into_iter().chain(other).collect();
+    let cluster = Cluster::new(&pools);
+    let value = Value::parse("30010").unwrap();
+    let is_granted = ["gold", "silver"].into_iter().any(|tier| {
+        let labels = BTreeMap::from([("tier".to_owned(), tier.to_owned())]);
+        let selection = cluster.pools.selection(Some(&labels), &BTreeMap::new());
+        cluster.pools.admit(&ServiceKey::of(&service("web", json!({}))), &selection, value, 0).is_ok()
+    });
+    assert_eq!(is_granted, is_free);
+    assert_eq!(cluster.counts("more", Kind::Port).total_free(), if is_free { 10 } else { 0 });
+    let cause = (!is_free).then(|| Unavailable::Confined("first".to_owned()));
+    assert_eq!(cluster.policy().why_unavailable(value), cause);
+    let range = cluster.policy().availability_in_port_range(crate::port::DEFAULT_RANGE).unwrap();
+    assert_eq!(range.is_wholly_usable(), is_free);
+}
+
+fn tiers(operator: &str, values: &[&str]) -> serde_json::Value {
+    json!({"serviceSelector": {"matchExpressions": [{"key": "tier", "operator": operator, "values": values}]}})
+}
+
 #[test]
 fn no_address_is_free_in_a_family_that_the_cluster_lacks() {
     let mut cluster = Cluster::new(&[pool(

@@ -147,8 +147,8 @@ impl Script {
                 objects.push(self.pool(name, spec));
             }
         }
-        // This leaves no address to a Service without a pool. The pool `gold` would take all of its members.
-        if self.chance(0.35) && objects.iter().all(|object| object["metadata"]["name"] != "gold") {
+        // This leaves no address to a Service without a pool. The pool `gold` can take all of its members.
+        if self.chance(0.35) {
             let spec = json!({"serviceSelector": {"matchLabels": {"tier": "gold"}}, "priority": -20, "exclusive": true,
                 "addresses": ["0.0.0.0/0"]});
             objects.push(own_object("ServicePool", "rest", &spec));
