@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
+use foldhash::HashSet;
 use futures::{FutureExt as _, StreamExt as _, stream};
 pub(crate) use order::changes_traffic;
 use service_client::api::{RequestError, RequestResult, Verb};
 use service_client::objects::{MetaWire, ObjectKind, SliceWire};
+use service_controller::controller::Key;
 use service_controller::reconcile::{Attempt, WriteTarget};
 use service_controller::report::format::FOUND_CHANGES;
 use service_controller::report::metrics::Planned;
 
+use crate::cache::verdict::EndpointRules;
 use crate::context::{Context, requires_read};
 use crate::key_state::manager;
-use crate::objects::{self, Slice, SliceManager};
+use crate::log::verdict::{can_be_kept, kept_in};
+use crate::objects::{self, Endpoint, Slice, SliceManager};
 use crate::requests::order;
 use crate::requests::slices::{SliceWrite, request};
 use crate::state::State;
@@ -102,7 +106,7 @@ impl Context {
             // Kept and withdrawn endpoints stay until the endpoint that replaces them is stored.
             if result.is_err()
                 && !self.api.is_shadow()
-                && (stage.requires_success() || self.state.lock().depends_on_doubtful_endpoints(key))
+                && (stage.requires_success() || depends_on_doubtful_endpoints(&self.state.lock(), key))
             {
                 break;
             }
@@ -196,4 +200,16 @@ impl Context {
         }
         Ok(())
     }
+}
+
+/// Whether the stored slices send all traffic of an IP family to endpoints that are kept, or that are about to be withdrawn.
+fn depends_on_doubtful_endpoints(state: &State, key: &Key) -> bool {
+    let Some(service) = state.index.service(&key.namespace, &key.name) else { return false };
+    let (rules, slices) = (EndpointRules::new(&state.index, service), state.slices(key));
+    let withdrawn: HashSet<_> = rules.withdrawn().map(|pod| &pod.name).collect();
+    let is_doubtful = |endpoint: &Endpoint| {
+        can_be_kept(&state.index, &rules, endpoint)
+            || endpoint.pod().is_some_and(|pod| withdrawn.contains(pod))
+    };
+    service.slice_families().iter().any(|family| kept_in(*family, service, &slices, &is_doubtful) > 0)
 }

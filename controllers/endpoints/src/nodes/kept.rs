@@ -2,15 +2,11 @@
 //!
 //! Their pods may really be dead, so the Service must not look healthy: it gets its own verdict in the log, a warning Event and a place in a gauge.
 
-use foldhash::HashSet;
 use service_api::keys::KEEP_ENDPOINTS;
-use service_controller::controller::Key;
 use service_controller::reconcile::Attempt;
 
 use crate::cache::Index;
 use crate::cache::verdict::EndpointRules;
-use crate::log::verdict::{can_be_kept, kept_in};
-use crate::objects::Endpoint;
 use crate::state::State;
 
 /// Warns of kept endpoints, and of an invalid annotation.
@@ -42,18 +38,4 @@ pub(crate) fn count_services(state: &State) -> usize {
     let index = &state.index;
     let services = index.namespaces.values().flat_map(|namespace| namespace.services.values());
     services.filter(|service| !EndpointRules::new(index, service).kept().is_empty()).count()
-}
-
-impl State {
-    /// Whether the stored slices send all traffic of an IP family to endpoints that are kept, or that are about to be withdrawn.
-    pub(crate) fn depends_on_doubtful_endpoints(&self, key: &Key) -> bool {
-        let Some(service) = self.index.service(&key.namespace, &key.name) else { return false };
-        let (rules, slices) = (EndpointRules::new(&self.index, service), self.slices(key));
-        let withdrawn: HashSet<_> = rules.withdrawn().map(|pod| &pod.name).collect();
-        let is_doubtful = |endpoint: &Endpoint| {
-            can_be_kept(&self.index, &rules, endpoint)
-                || endpoint.pod().is_some_and(|pod| withdrawn.contains(pod))
-        };
-        service.slice_families().iter().any(|family| kept_in(*family, service, &slices, &is_doubtful) > 0)
-    }
 }
