@@ -36,15 +36,9 @@ pub(crate) struct EndpointsController(pub(crate) Arc<Context>);
 #[expect(clippy::large_enum_variant, reason = "each reconcile has only one value of this type")]
 enum PlannedWrite {
     /// Creates the object, or updates `old`. `new` has the metadata, and `desired` the addresses.
-    Put {
-        old: Option<EndpointsObject>,
-        new: EndpointsObject,
-        desired: Desired,
-    },
+    Put { old: Option<EndpointsObject>, new: EndpointsObject, desired: Desired },
+    /// Deletes the object of a deleted Service, unless another client has written the object since the plan.
     Delete(EndpointsObject),
-    /// Deletes the object of a deleted Service whose successor selects no pods, unless the user has written the object since. From
-    /// Kubernetes 1.37 on, the API server does not delete it together with its Service.
-    DeleteIfUnchanged(EndpointsObject),
 }
 
 impl PlannedWrite {
@@ -132,8 +126,14 @@ impl EndpointsController {
         let (Self(context), key) = (self, attempt.key());
         if context.state.lock().key_state(key).needs_orphan_check {
             let is_missing = context.state.lock().index.service(&key.namespace, &key.name).is_none();
-            let would_delete = is_missing && context.state.lock().endpoints(key).is_some();
-            if would_delete && !context.list::<IgnoredAny>(attempt, ObjectKind::Services).await?.is_empty() {
+            let version = || context.state.lock().endpoints(key).map(|object| object.version);
+            let checked = version();
+            let would_delete = is_missing && checked.is_some();
+            // A version that arrives during the check may belong to a Service that was created after it.
+            if would_delete
+                && (!context.list::<IgnoredAny>(attempt, ObjectKind::Services).await?.is_empty()
+                    || version() != checked)
+            {
                 return Err(Error::Postponed);
             }
             // If the deletion fails, the Service may be created again before the retry.
@@ -150,6 +150,9 @@ impl EndpointsController {
         let state = keys.entry(key.clone()).or_default();
         // This reconcile was requested before any edit, or after a later change.
         state.is_edited = false;
+        if let Some(uid) = state.conflicting_orphan.take() {
+            state.is_orphaned &= old.as_ref().is_some_and(|old| old.uid == uid);
+        }
         let Some(service) = index.service(namespace, name) else {
             state.is_orphaned &=
                 old.is_some() && !index.is_undecodable(ObjectKind::Services, namespace, name);
@@ -157,15 +160,12 @@ impl EndpointsController {
         };
         if !service.selects_pods() {
             state.begin_plan_without_pods();
-            let is_ours = |old: &EndpointsObject| {
-                state.planned_version == Some(old.version) || state.uncertain_writes.contains(&old.digest)
-            };
-            let leftover = old.filter(|old| state.is_orphaned && is_ours(old));
+            let leftover = old.filter(|old| state.is_leftover(old));
             if leftover.is_none() {
                 // The object now belongs to the user, even if it still has our label.
-                (state.is_orphaned, state.planned_version) = (false, None);
+                (state.is_orphaned, state.planned) = (false, None);
             }
-            return leftover.map(PlannedWrite::DeleteIfUnchanged);
+            return leftover.map(PlannedWrite::Delete);
         }
         state.is_orphaned = false;
         let pods = &index.namespace(namespace)?.pods;
@@ -174,7 +174,7 @@ impl EndpointsController {
         let desired = plan::of_service(index, service);
         // `plan::after` returns the updated object, or `None` if no write is needed.
         let Some(new) = plan::after(old.as_ref(), &desired, state.trigger_time) else {
-            state.planned_version = old.map(|old| old.version);
+            state.planned = old.map(|old| (old.uid, old.digest));
             return None;
         };
         Some(PlannedWrite::Put { old, new, desired })
@@ -188,9 +188,7 @@ impl EndpointsController {
             PlannedWrite::Put { old: Some(old), desired, .. } => {
                 (Verb::Update, Some(old), desired.addresses())
             }
-            PlannedWrite::Delete(old) | PlannedWrite::DeleteIfUnchanged(old) => {
-                (Verb::Delete, Some(old), (0, 0))
-            }
+            PlannedWrite::Delete(old) => (Verb::Delete, Some(old), (0, 0)),
         };
         let encode = |content_type| match planned {
             PlannedWrite::Put { new, desired, .. } => requests::put(
@@ -202,8 +200,7 @@ impl EndpointsController {
                 &new.annotations,
                 &desired.subsets,
             ),
-            PlannedWrite::Delete(old) => requests::delete(namespace, name, old, false),
-            PlannedWrite::DeleteIfUnchanged(old) => requests::delete(namespace, name, old, true),
+            PlannedWrite::Delete(old) => requests::delete(namespace, name, old),
         };
         attempt.wrote_addresses(ready, not_ready);
         self.0.state.lock().key_state(key).endpoints.begin();
@@ -252,21 +249,20 @@ fn record_response(
             // The metadata comes from the response, because admission may have added to it.
             let stored = EndpointsObject::read_metadata(&metadata, &mut state.index.shared);
             let state = state.key_state(key);
-            (state.last_written, state.planned_version) = (stored.version, Some(stored.version));
+            (state.last_written, state.planned) = (stored.version, Some((stored.uid.clone(), new.digest)));
             state.uncertain_writes.clear();
             state
                 .endpoints
                 .stored(&key.name, EndpointsObject { digest: new.digest, ready: new.ready, ..stored });
         }
         (PlannedWrite::Put { .. }, Err(RequestError::NamespaceTerminating)) => {}
-        (PlannedWrite::DeleteIfUnchanged(_), Err(RequestError::Conflict(_))) => {
-            state.key_state(key).is_orphaned = false;
+        (PlannedWrite::Delete(old), Err(error @ RequestError::Conflict(_))) => {
+            let state = state.key_state(key);
+            state.conflicting_orphan = Some(old.uid.clone());
+            state.endpoints.invalidate();
+            return Err(error);
         }
-        // A conflict means that the name now belongs to another object.
-        (
-            PlannedWrite::Delete(old) | PlannedWrite::DeleteIfUnchanged(old),
-            Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_)),
-        ) => {
+        (PlannedWrite::Delete(old), Ok(_) | Err(RequestError::NotFound(_))) => {
             let state = state.key_state(key);
             state.endpoints.deleted(&key.name, old);
             state.is_orphaned = false;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use service_client::objects::metadata::Seconds;
-use service_client::text::Text;
+use service_client::text::{Text, Uid};
 use service_controller::controller::{ControllerId, Key};
 use smallvec::SmallVec;
 
@@ -49,8 +49,10 @@ pub(crate) struct KeyState {
     /// The highest resource version of our own writes. An object with this version was planned from our caches, so it cannot have newer
     /// data than they do.
     pub(crate) last_written: u64,
-    /// The version of the Endpoints object that matched our last plan from pods. It is `None` once the object belongs to the user.
-    pub(crate) planned_version: Option<u64>,
+    /// The UID and the digest of the Endpoints object that matched our last plan from pods. It is `None` once the object belongs to the user.
+    pub(crate) planned: Option<(Uid, Option<u64>)>,
+    /// The UID of an orphaned Endpoints object whose deletion met a conflict. Another object of that name is not an orphan.
+    pub(crate) conflicting_orphan: Option<Uid>,
     pub(crate) repairs: Repairs,
     pub(crate) slice_events: ServiceEvents,
     /// Whether a change of one pod could change the conditions of the others in the last plan.
@@ -104,6 +106,14 @@ impl KeyState {
         self.depends_on_all_pods = false;
         self.is_orphaned = true;
         self.needs_orphan_check = true;
+    }
+
+    /// Whether the Endpoints object still lists the pods of a deleted Service. From Kubernetes 1.37 on, the API server does not delete it
+    /// together with its Service.
+    pub(crate) fn is_leftover(&self, object: &EndpointsObject) -> bool {
+        let is_planned =
+            self.planned.as_ref().is_some_and(|(uid, digest)| (uid, digest) == (&object.uid, &object.digest));
+        self.is_orphaned && (is_planned || self.uncertain_writes.contains(&object.digest))
     }
 
     /// Makes the next plan cover all pods if a change of one pod can change the conditions of the others, or could in the last plan.

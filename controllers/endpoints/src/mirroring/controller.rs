@@ -100,8 +100,14 @@ impl MirrorController {
         }
     }
 
-    fn cached_source(&self, Key { namespace, name, .. }: &Key) -> Source {
+    fn cached_source(&self, key @ Key { namespace, name, .. }: &Key) -> Source {
         let state = self.0.state.lock();
+        // The Endpoints controller is about to delete a predecessor's object, or has just done so.
+        let is_leftover = |endpoints| {
+            let key = Key { controller: ControllerId::Endpoints, ..key.clone() };
+            state.keys.get(&key).is_some_and(|known| known.is_leftover(endpoints))
+                || state.endpoints(&key).is_none()
+        };
         let is_undecodable = |kind| state.index.is_undecodable(kind, namespace, name);
         match (state.index.service(namespace, name), state.index.endpoints(namespace, name)) {
             (None, _) if is_undecodable(ObjectKind::Services) => Source::Unknown,
@@ -110,7 +116,7 @@ impl MirrorController {
                 Source::Pods
             }
             (Some(service), Some(endpoints))
-                if service.selector.is_none() && plan::is_mirrored(endpoints) =>
+                if service.selector.is_none() && plan::is_mirrored(endpoints) && !is_leftover(endpoints) =>
             {
                 Source::Endpoints(endpoints.clone())
             }

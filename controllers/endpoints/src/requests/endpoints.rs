@@ -64,7 +64,7 @@ pub fn put(
     Ok(request(verb, namespace, existing.map(|_| name), body))
 }
 
-/// The request that deletes the object. With `if_unchanged`, it fails if the object has a newer version.
+/// The request that deletes the object. It fails if the object has a newer version.
 ///
 /// # Errors
 /// As for [`put`].
@@ -72,12 +72,6 @@ pub(crate) fn delete(
     namespace: &Text,
     name: &Text,
     existing: &EndpointsObject,
-    if_unchanged: bool,
 ) -> Result<Write, serde_json::Error> {
-    Ok(request(
-        Verb::Delete,
-        namespace,
-        Some(name),
-        delete_body(&existing.uid, if_unchanged.then_some(existing.version))?,
-    ))
+    Ok(request(Verb::Delete, namespace, Some(name), delete_body(&existing.uid, Some(existing.version))?))
 }

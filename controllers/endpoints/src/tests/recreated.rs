@@ -1,6 +1,7 @@
 //! A Service that is deleted, and recreated without a selector. From Kubernetes 1.37 on, the API server leaves its Endpoints to us.
 
 use rstest::rstest;
+use service_client::objects::Pair;
 
 use super::objects::{endpoints, service_without_selector, sim_with_two_pods};
 use super::server::{Sim, WriteOutcome};
@@ -64,4 +65,53 @@ fn endpoints_that_outlived_a_selector_belong_to_the_user() {
     recreate(&mut sim, true);
     sim.settle();
     assert_eq!(sim.endpoints_addresses("web").len(), 2);
+}
+
+fn annotate(sim: &mut Sim) {
+    let mut annotated = sim.endpoints["web"].clone();
+    annotated.metadata.annotations.0.push(Pair("note".into(), "backed up".into()));
+    sim.put_endpoints_as_other_client(annotated);
+}
+
+#[rstest]
+fn an_annotation_does_not_make_the_object_the_users(
+    #[values(true, false)] slow_watch: bool,
+    #[values(true, false)] has_successor: bool,
+) {
+    let mut sim = sim_with_two_pods();
+    sim.slow_watch = slow_watch;
+    annotate(&mut sim);
+    sim.settle();
+    if has_successor {
+        recreate(&mut sim, true);
+    } else {
+        sim.service_deleted("web");
+    }
+    sim.settle();
+    assert!(!sim.endpoints.contains_key("web"));
+}
+
+#[test]
+fn the_old_pods_are_not_mirrored_while_the_deletion_fails() {
+    let mut sim = sim_with_two_pods();
+    sim.after_write = |sim| {
+        let mut owners = sim.slices.values().flat_map(|slice| &slice.metadata.owner_references);
+        assert!(owners.all(|owner| owner.kind != "Endpoints"), "the old pods are mirrored");
+    };
+    recreate(&mut sim, true);
+    sim.write_outcomes = vec![WriteOutcome::Busy; 4];
+    sim.settle();
+}
+
+#[test]
+fn an_object_that_has_replaced_the_orphan_stays() {
+    let mut sim = sim_with_two_pods();
+    sim.service_deleted("web");
+    sim.slow_watch = true;
+    sim.delete_endpoints_as_other_client("web");
+    sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.9"]));
+    sim.settle();
+    sim.catch_up();
+    sim.settle();
+    assert_eq!(sim.endpoints_addresses("web"), ["192.0.2.9"]);
 }
