@@ -28,7 +28,8 @@ fn pods_are_as_confined_as_the_controllers(
     for container in ["containers", "initContainers"].iter().filter_map(|list| pod[list].as_array()).flatten()
     {
         assert_eq!(container["securityContext"], base["containers"][0]["securityContext"]);
-        assert!(container["resources"]["limits"]["memory"].is_string());
+        // Shadow mode runs the endpoint controllers, whose memory grows with the cluster's pods.
+        assert_eq!(container["resources"]["limits"]["memory"].is_string(), !file.starts_with("shadow"));
     }
 }
 
