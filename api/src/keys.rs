@@ -76,6 +76,12 @@ pub const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
 pub const CHOSEN_CONDITION: &str = "service-control-plane.io/Chosen";
 /// Label of a node that announces no load balancer address.
 pub const EXCLUDE_FROM_LOAD_BALANCERS: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// Label of any object: the application that it belongs to.
+pub const APP_NAME: &str = "app.kubernetes.io/name";
+/// Label of any object: the installation of its application, such as a Helm release.
+pub const APP_INSTANCE: &str = "app.kubernetes.io/instance";
+/// Annotation of a pod on the lab: how long its containers take to terminate.
+pub const ENDS_AFTER: &str = "lab.service-controller-manager.io/ends-after";
 /// Label of a Namespace: its name.
 pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 /// Reason of an Event: its Node neither renews its Lease nor answers.

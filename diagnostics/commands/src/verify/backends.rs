@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::input::Query;
 use http::Method;
 use serde_json::{Value as Json, json};
-use service_api::keys::{OS, ZONE};
+use service_api::keys::{ENDS_AFTER, OS, ZONE};
 use service_findings::probe::{Task, Template};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -129,7 +129,7 @@ impl<'a> Backends<'a> {
         // These annotations make the lab's simulated pods behave in the same way.
         let annotations = &mut pod["metadata"]["annotations"];
         annotations["lab.service-controller-manager.io/start-after"] = "0s".into();
-        annotations["lab.service-controller-manager.io/ends-after"] = "1h".into();
+        annotations[ENDS_AFTER] = "1h".into();
     }
 
     /// Sets a pod's readiness gate, and waits until the kubelet has updated the pod's Ready condition to match.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use service_api::keys;
 
 fn labels(name: &str) -> Value {
-    json!({"app.kubernetes.io/name": name, "app.kubernetes.io/instance": name})
+    json!({keys::APP_NAME: name, keys::APP_INSTANCE: name})
 }
 
 /// A Deployment whose pods have a port named `http`.
@@ -15,7 +15,7 @@ pub(super) fn deployment(name: &str, replicas: usize) -> Value {
         "spec": {
             "replicas": replicas, "selector": {"matchLabels": labels(name)},
             "template": {
-                "metadata": {"labels": labels(name), "annotations": {"lab.service-controller-manager.io/ends-after": "3s"}},
+                "metadata": {"labels": labels(name), "annotations": {keys::ENDS_AFTER: "3s"}},
                 "spec": {"containers": [{
                     "name": "hello", "image": "registry.test/hello:1", "ports": [{"name": "http", "containerPort": 8080}],
                 }]},
@@ -88,7 +88,7 @@ pub(super) fn service_pool(addresses: IpNet) -> Value {
 /// A Service whose selector misspells the Deployment `hallo`, for `explain` to find.
 pub(super) fn broken_service() -> Value {
     json!({"metadata": {"name": "broken"}, "spec": {
-        "selector": {"app.kubernetes.io/name": "helo"}, "ports": [{"name": "http", "port": 80, "targetPort": "http"}],
+        "selector": {keys::APP_NAME: "helo"}, "ports": [{"name": "http", "port": 80, "targetPort": "http"}],
     }})
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
+use service_api::keys;
 use service_lab_apiserver::pod_annotations::PREFIX;
 
 use super::{Demo, NAMESPACE, PODS, SLICES, meta, ready_endpoints};
@@ -22,7 +23,7 @@ impl Demo {
     pub(super) fn set_out_of_memory(&self, is_out_of_memory: bool) {
         let key = format!("{PREFIX}out-of-memory");
         let pods = self.local.list(PODS, Some(NAMESPACE));
-        for pod in pods.iter().filter(|pod| pod["metadata"]["labels"]["app.kubernetes.io/name"] == "hello") {
+        for pod in pods.iter().filter(|pod| pod["metadata"]["labels"][keys::APP_NAME] == "hello") {
             // The pod may already be gone.
             let _ = self.local.update(PODS, (NAMESPACE, meta(pod, "name")), |pod| {
                 let annotations = &mut pod["metadata"]["annotations"];

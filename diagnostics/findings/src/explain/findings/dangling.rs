@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::HashMap;
 use k8s_openapi::api::core::v1::Service;
+use service_api::keys;
 use service_api::labels::{Operator, Selector};
 use service_api::service::{ports, spec_of};
 use service_client::text::Labels;
@@ -321,7 +322,7 @@ fn check_node_agents<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) 
         else {
             continue;
         };
-        let agent = ["k8s-app", "app", "app.kubernetes.io/name"]
+        let agent = ["k8s-app", "app", keys::APP_NAME]
             .into_iter()
             .filter_map(|key| labels.get(key))
             .find(|agent| AGENTS.contains(&&***agent));

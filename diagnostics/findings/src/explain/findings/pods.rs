@@ -1,5 +1,7 @@
 //! Selected pods that are not ready endpoints, or have no DNS record.
 
+use service_api::keys;
+
 use super::Case;
 use crate::explain::code::Code;
 use crate::explain::details::Activity;
@@ -167,7 +169,7 @@ fn check_host_names(case: &Case<'_, '_>) -> Option<Finding> {
 /// labels distinguish them.
 fn check_mixed_releases(case: &Case<'_, '_>) -> Option<Finding> {
     let first = case.labels_of(case.pods.first()?)?;
-    let key = ["app.kubernetes.io/instance", "release"].into_iter().find(|key| first.get(key).is_some())?;
+    let key = [keys::APP_INSTANCE, "release"].into_iter().find(|key| first.get(key).is_some())?;
     let releases = case.pods.iter().filter_map(|pod| case.labels_of(pod)?.get(key));
     // A Service that does not belong to one release may span several on purpose.
     let service_release = case.service.labels.get(key)?;

@@ -1,5 +1,6 @@
 //! Selectors that match the wrong workload or additional workloads, in cases that the port checks do not detect.
 
+use service_api::keys;
 use service_endpoints::objects::TargetPort;
 
 use super::{Application, Case};
@@ -11,7 +12,7 @@ const VARIANT_LABELS: [&str; 6] =
     ["version", "app.kubernetes.io/version", "track", "color", "variant", "canary"];
 /// Labels that distinguish different applications, or the components of an application.
 const IDENTITY_LABELS: [&str; 6] =
-    ["app", "app.kubernetes.io/name", "component", "app.kubernetes.io/component", "tier", "role"];
+    ["app", keys::APP_NAME, "component", "app.kubernetes.io/component", "tier", "role"];
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     findings.extend(check_copied_selector(case));
