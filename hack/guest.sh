@@ -68,7 +68,7 @@ else
 fi
 add "$program" /program
 # The tests know the absolute path of the program under test.
-under_test=$(realpath -m "${GUEST_BINARY:-$(dirname "$program")/../control-plane-under-test}")
+under_test=$(realpath -m "${GUEST_BINARY:-${program%/build/*}/control-plane-under-test}")
 if [[ -e $under_test ]]; then add "$under_test" "$under_test"; fi
 add_modules
 cat >"$root/init" <<INIT
