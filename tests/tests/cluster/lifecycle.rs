@@ -174,7 +174,14 @@ fn survives_a_control_plane_power_cut(cluster: &Cluster) {
     cluster.run_cluster_script(&["stop", "n1"]);
     cluster.run_cluster_script(&["start", "n1"]);
     cluster.until("kubectl get --raw /readyz --request-timeout=3s", "ok");
-    cluster.sh("kubectl expose deployment web --name=after-power-cut --type=NodePort --port=8080");
+    // The webhook fails closed until the API server can reach it: the node needs its proxy's rules, and its replica has a new address.
+    cluster.retry("a new Service", || {
+        let (succeeded, output) = cluster
+            .try_sh("kubectl expose deployment web --name=after-power-cut --type=NodePort --port=8080");
+        assert!(succeeded || output.contains("failed calling webhook"), "{output}");
+        (succeeded, output)
+    });
+    cluster.assert_in_pool("after-power-cut");
     cluster.await_node_port("after-power-cut");
     cluster.await_node_port("web");
     cluster.until("kubectl get nodeports", "after-power-cut");
