@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use tempfile::NamedTempFile;
 use tokio::{process::Command, time::sleep};
 
 use super::script::{Event, NODES, Node, Phase, Pod, Policy, Script, ServiceProxy, State, Timers};
-use super::traffic::{Greeting, Listener, POD_PORT};
+use super::traffic::{Connection, Greeting, Listener, POD_PORT};
 use crate::announce::lan::{V4, V6, build};
 use crate::announce::site::{SLICES, Server, Site, TIMERS};
 use crate::node::{BINARY, sh, until, until_logged};
@@ -48,7 +48,7 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts the cluster. Every node except the first starts cordoned.
     pub(super) async fn start(script: &Script, has_forwarding: bool, evidence: PathBuf) -> Self {
-        require::programs(&["conntrack", "iptables", "nice"]);
+        require::programs(&["conntrack", "iptables", "nice", "ss"]);
         let mut site = Site::without_announcers(Server::Lab, NODES.len()).await;
         site.has_net_admin = has_forwarding;
         add_pod_networks();
@@ -252,8 +252,22 @@ impl Cluster {
     /// Returns the node that has a connection's conntrack entry. For the `Local` Service, that is the pod's node. Otherwise it is the node
     /// that masquerades the client.
     pub(super) fn origin(&self, greeting: Greeting) -> Node {
-        let masquerading = NODES.into_iter().find(|node| node_addresses(*node).contains(&greeting.source));
+        let masquerading =
+            NODES.into_iter().find(|node| node_addresses(*node).contains(&greeting.source.ip()));
         self.pod(greeting).map(|pod| pod.node).or(masquerading).unwrap()
+    }
+
+    /// Whether a node now masquerades a connection with an address and a port for which the pod has another socket.
+    pub(super) fn has_port_collision(&self, connection: &Connection) -> bool {
+        let list = format!("conntrack -L -p tcp --orig-port-src {}", connection.client_port());
+        let entries = self.state.nodes.iter().map(|node| sh(&format!("ip netns exec n{node} {list}")));
+        entries.collect::<String>().lines().any(|entry| {
+            // The second tuple of an entry is that of the replies.
+            let reply = |field| entry.rsplit(' ').find_map(|word| word.strip_prefix(field)).unwrap();
+            let source = SocketAddr::new(reply("dst=").parse().unwrap(), reply("dport=").parse().unwrap());
+            source != connection.greeting.source
+                && !sh(&format!("ip netns exec n{CLUSTER_POD_HOST} ss -Htan dst '{source}'")).is_empty()
+        })
     }
 
     /// Returns the nodes that have held (announced) an address, in the order in which the client saw them.

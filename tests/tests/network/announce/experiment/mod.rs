@@ -10,7 +10,8 @@
 //!
 //! Connections are opened before each event, for both traffic policies and both IP families. The test fails if a connection hangs for 30 s,
 //! or if a connection is reset without an accepted cause. Accepted causes include the exit of its pod and a lost conntrack entry. It also
-//! fails if the nodes pass on many more packets than the clients sent.
+//! fails if the nodes pass on many more packets than the clients sent. The only accepted hang is a collision of ports in the kernel's
+//! masquerading, which the test confirms on the node and the pod.
 //!
 //! A script that fails leaves its events, the logs, and the nodes' rules after each event in a directory, which the failure names.
 //!

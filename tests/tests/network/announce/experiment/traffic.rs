@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Greeting {
     pub(super) pod: IpAddr,
-    pub(super) source: IpAddr,
+    pub(super) source: SocketAddr,
 }
 
 /// A pod's server. Dropping it closes its connections.
@@ -43,7 +43,7 @@ impl Listener {
             while let Ok((stream, source)) = listener.accept() {
                 let stream = Arc::new(stream);
                 streams.push(Arc::downgrade(&stream));
-                thread::spawn(move || respond(&stream, Greeting { pod: address, source: source.ip() }));
+                thread::spawn(move || respond(&stream, Greeting { pod: address, source }));
             }
             for stream in streams.iter().filter_map(Weak::upgrade) {
                 let _ = stream.shutdown(Shutdown::Both);
@@ -74,6 +74,9 @@ pub(super) enum Outcome {
     /// The client got a reset or the end of the stream.
     Reset,
     Hangs,
+    /// The connection had to be reset, but hangs, because the kernel masqueraded it again with the port of another connection. The pod
+    /// still has that other connection, so it sends no reset. This happens after a conntrack flush with any proxy and load balancer.
+    PortCollides,
 }
 
 /// The client's end of a connection.
@@ -115,6 +118,10 @@ impl Connection {
             }
         });
         connection.await.ok()
+    }
+
+    pub(super) fn client_port(&self) -> u16 {
+        self.stream.local_addr().unwrap().port()
     }
 
     /// Requests a large response.

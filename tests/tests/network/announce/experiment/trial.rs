@@ -96,16 +96,21 @@ pub(super) async fn run(script: &Script, has_forwarding: bool, evidence: PathBuf
         // lasted.
         let time_limit = HANG_TIMEOUT + start.elapsed();
         let outcomes = join_all(connections.iter().map(|tracked| tracked.connection.check(time_limit))).await;
-        for (tracked, outcome) in connections.into_iter().zip(outcomes) {
+        for (tracked, mut outcome) in connections.into_iter().zip(outcomes) {
             let holders = cluster.holders(tracked.label.address);
             let recent_holders = &holders[tracked.checked_holder_index..];
             let pod = cluster.pod(tracked.connection.greeting).map_or(Phase::Ready, |pod| pod.phase);
             let path = Path { origin: tracked.origin, pod, holders: &holders, recent_holders };
+            let cause = path.cause_of_reset(event, has_forwarding);
+            if outcome == Outcome::Hangs && cause.is_some() && cluster.has_port_collision(&tracked.connection)
+            {
+                outcome = Outcome::PortCollides;
+            }
             observations.push(Observation {
                 step,
                 label: tracked.label,
                 outcome,
-                cause: path.cause_of_reset(event, has_forwarding),
+                cause,
                 holders: holders[tracked.first_holder_index..].to_vec(),
                 has_moved: recent_holders.first() != recent_holders.last(),
             });
