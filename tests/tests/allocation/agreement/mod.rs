@@ -19,7 +19,7 @@
 //! | With the controller, a new port falls back before it takes the node port of a port that the update has removed | A firewall rule for that node port must not expose the new port, and no client sees a warning |
 //! | With the controller, a mistake in a requested value comes before the lack of another value | The server checks the request before the controller chooses |
 //! | If one value is taken and another cannot be chosen, the webhook rejects the second, and warns about the first | Only kube-apiserver knows for certain that a value is taken, and it runs later |
-//! | If a Service is invalid and a value cannot be chosen, the webhook rejects the second | kube-apiserver validates later |
+//! | If a Service is invalid, and a value cannot be chosen or a pool forbids it, the webhook rejects the second | kube-apiserver validates later |
 //! | If a system Service requests a port that is both excluded and taken, only kube-apiserver says that it is taken | It knows no NodePortRanges |
 //! | If a Service gets its previous value back from another, exclusive pool, only `check` and the controller warn | The cool-down permits the request, and they describe the stored Service |
 //! | For an update, `check` may give more warnings | It also describes the values that the Service keeps |

@@ -71,6 +71,7 @@ pub(super) fn values(service: &Value) -> Vec<pools::Value> {
 }
 
 /// The random value of a fallback may then lie in the part of the pool that belongs to the other, where it is not outside the pool.
+/// If both pools are exclusive, it does not violate the other one either.
 fn overlaps_another_pool(warnings: &[String]) -> bool {
     warnings.iter().any(|warning| warning.contains(" belongs to ServicePool "))
 }
@@ -94,6 +95,7 @@ impl Outcome {
         }
         if overlaps_another_pool(&response.warnings) {
             warnings.remove("outside the pool");
+            warnings.remove("exclusive");
         }
         let messages = response.warnings.iter().chain(response.result.as_ref().err()).cloned().collect();
         Self { result, warnings, messages }
@@ -101,7 +103,8 @@ impl Outcome {
 
     fn has_result_of(&self, webhook: &Self) -> bool {
         self.result == webhook.result
-            || (self.is_rejected_as("invalid") && webhook.cannot_choose())
+            || (self.is_rejected_as("invalid")
+                && (webhook.cannot_choose() || webhook.is_forbidden_by_a_pool()))
             || (self.is_rejected_as("excluded")
                 && webhook.is_rejected_as("taken")
                 && webhook.warnings.contains(HOLDER))
@@ -115,8 +118,20 @@ impl Outcome {
             .any(|origin| origin.starts_with("nodePort") && origin.ends_with("shared"))
     }
 
+    /// How many node ports, including the health check's, come from outside the Service's pool.
+    fn shared_node_ports(&self) -> usize {
+        let is_node_port = |origin: &&String| !origin.starts_with("clusterIP");
+        self.result.iter().flatten().filter(is_node_port).filter(|origin| origin.ends_with("shared")).count()
+    }
+
     fn is_rejected_as(&self, rule: &str) -> bool {
         self.result.as_ref().is_err_and(|refused| refused == rule)
+    }
+
+    fn is_forbidden_by_a_pool(&self) -> bool {
+        ["reserved", "cooling down", "exclusive", "outside the pool"]
+            .iter()
+            .any(|rule| self.is_rejected_as(rule))
     }
 
     pub(super) fn cannot_choose(&self) -> bool {
@@ -167,7 +182,7 @@ impl Outcome {
         };
         match &other.result {
             Ok(others) => {
-                let has_saved_a_value = other.has_shared_port() && !self.has_shared_port();
+                let has_saved_a_value = self.shared_node_ports() < other.shared_node_ports();
                 others.len() > own.len() && (has_saved_a_value || rest(others) == rest(own))
             }
             Err(_) => other.cannot_choose(),
