@@ -2,6 +2,7 @@
 //!
 //! A *cool-down* keeps a released value for its last Service.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use proptest::prelude::*;
@@ -317,18 +318,27 @@ impl Model {
             .filter(|other| pool.tier.is_none_or(|tier| other.selects(tier)))
             .take_while(|other| !other.allows_fallback)
             .any(|other| other.tier.is_none() || other.tier == pool.tier);
-        let mut later = self.pools.iter().skip_while(|other| other.name != pool.name).skip(1);
-        let is_shared = later
-            .any(|other| other.is_exclusive && pool.ports.clone().any(|port| other.ports.contains(&port)));
-        if pool.is_exclusive && is_displaced && !is_shared {
+        if pool.is_exclusive && is_displaced && !self.shares_ports(pool) {
             return Vec::new();
         }
-        let is_free = |port: &u16| {
+        self.unused_ports(pool)
+    }
+
+    /// Whether a later exclusive pool lists a port of the exclusive `pool`.
+    fn shares_ports(&self, pool: &ModelPool) -> bool {
+        let mut later = self.pools.iter().skip_while(|other| other.name != pool.name).skip(1);
+        let overlaps = |other: &ModelPool| pool.ports.clone().any(|port| other.ports.contains(&port));
+        pool.is_exclusive && later.any(|other| other.is_exclusive && overlaps(other))
+    }
+
+    /// The ports that belong to a pool, and are neither allocated, reserved nor cooling down.
+    fn unused_ports(&self, pool: &ModelPool) -> Vec<u16> {
+        let is_unused = |port: &u16| {
             self.listing(*port).next().is_some_and(|first| first.name == pool.name)
                 && !self.is_allocated(*port)
                 && self.reserved_for(*port).or(self.cooling_for(*port)).is_none()
         };
-        PORTS.filter(is_free).collect()
+        PORTS.filter(is_unused).collect()
     }
 
     fn check(&self) {
@@ -352,6 +362,22 @@ impl Model {
             let counts = pools.availability(&pool.name, ledger, self.now);
             let free = counts.get(&Kind::Port).map_or(0, Availability::total_free);
             assert_eq!(free, self.free_ports(pool).len() as u64, "{}: {:#?}", pool.name, self.pools);
+            self.check_who_can_get_the_ports(pool);
+        }
+    }
+
+    /// Compares [`Self::free_ports`] with the verdicts on requests. Only the manual's limits may make it count a port that nobody can get.
+    fn check_who_can_get_the_ports(&self, pool: &ModelPool) {
+        let tiers = || TIERS.into_iter().chain(["unselected"]);
+        let eligible = tiers().filter(|tier| !pool.is_exclusive || pool.selects(tier));
+        let own_pools: BTreeSet<_> = eligible.filter_map(|tier| Some(&self.own_pool(tier)?.name)).collect();
+        let free = self.free_ports(pool);
+        for port in self.unused_ports(pool) {
+            let is_obtainable =
+                tiers().any(|tier| matches!(self.verdict(("new", tier), port), None | Some("PoolFallback")));
+            let is_limit = own_pools.len() > 1 || self.shares_ports(pool);
+            let is_right = if free.contains(&port) { is_obtainable || is_limit } else { !is_obtainable };
+            assert!(is_right, "{}, {port}: {:#?}", pool.name, self.pools);
         }
     }
 
