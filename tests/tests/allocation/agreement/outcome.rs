@@ -95,7 +95,6 @@ impl Outcome {
         }
         if overlaps_another_pool(&response.warnings) {
             warnings.remove("outside the pool");
-            warnings.remove("exclusive");
         }
         let messages = response.warnings.iter().chain(response.result.as_ref().err()).cloned().collect();
         Self { result, warnings, messages }
@@ -139,12 +138,24 @@ impl Outcome {
     }
 
     pub(super) fn agrees(&self, other: &Self) -> bool {
-        self.has_result_of(other) && self.warnings == other.warnings
+        self.has_result_of(other) && self.warns_like(other, |_| false)
+    }
+
+    /// Whether both give the same warnings, except for those that depend on a random value and those that `may_differ` accepts.
+    fn warns_like(&self, webhook: &Self, may_differ: impl Fn(&str) -> bool) -> bool {
+        let is_random = |kind: &str| kind == "exclusive" && overlaps_another_pool(&webhook.messages);
+        self.warnings.symmetric_difference(&webhook.warnings).all(|kind| is_random(kind) || may_differ(kind))
     }
 
     pub(super) fn agrees_as_check(&self, other: &Self, request: &Request) -> bool {
         let warns_enough = request.old.is_some() && self.warnings.is_superset(&other.warnings);
-        self.has_result_of(other) && (self.result.is_err() || warns_enough || self.warnings == other.warnings)
+        let is_hidden = |kind: &str| {
+            kind == "outside the pool"
+                && other.warnings.contains("cooling down")
+                && !other.warnings.contains(kind)
+        };
+        self.has_result_of(other)
+            && (self.result.is_err() || warns_enough || self.warns_like(other, is_hidden))
     }
 
     pub(super) fn agrees_as_controller(&self, other: &Self, request: &Request) -> bool {
@@ -152,7 +163,7 @@ impl Outcome {
             return true;
         }
         let requests_port = values(&request.new).iter().any(|value| value.kind() == Kind::Port);
-        let may_differ = |kind: &&str| match *kind {
+        let may_differ = |kind: &str| match kind {
             "ambiguous reservation" => requests_port && !other.warnings.contains(kind),
             "fallback" => {
                 let is_no_violation =
@@ -163,10 +174,7 @@ impl Outcome {
         };
         match request.old {
             Some(_) => self.has_result_of(other) || self.only_shares_more_than(other),
-            None => {
-                self.has_result_of(other)
-                    && self.warnings.symmetric_difference(&other.warnings).all(may_differ)
-            }
+            None => self.has_result_of(other) && self.warns_like(other, may_differ),
         }
     }
 
