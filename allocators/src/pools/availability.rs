@@ -191,8 +191,34 @@ impl Pools {
         ranges: &dyn Ranges,
         now: Seconds,
     ) -> Option<Availability> {
+        self.count_pool(id, kind, ranges, now, self.pool_confining(kind, Some(id)).is_some())
+    }
+
+    /// Whether the pool `name` has values in the ranges, and reserves one. A reservation works even if the pool has lost all its members.
+    pub fn serves_a_reservation(
+        &self,
+        name: &str,
+        kind: Kind,
+        allocations: &Allocations,
+        now: Seconds,
+    ) -> bool {
+        self.id_of(name).is_some_and(|id| {
+            self.restrictions(id, kind, now).values().any(|restriction| restriction.is_reserved)
+                && self.count_pool(id, kind, allocations, now, false).is_some_and(|values| values.usable > 0)
+        })
+    }
+
+    /// Counts a pool's values. If `is_confined` is true, another pool keeps every Service from them, so none is usable.
+    pub(super) fn count_pool(
+        &self,
+        id: PoolId,
+        kind: Kind,
+        ranges: &dyn Ranges,
+        now: Seconds,
+        is_confined: bool,
+    ) -> Option<Availability> {
         let mut runs = self.parts.get(&kind)?.runs_of(id, ranges)?;
-        if !ranges.supports(kind) || self.pool_confining(kind, Some(id)).is_some() {
+        if !ranges.supports(kind) || is_confined {
             for run in &mut runs {
                 run.is_usable = false;
             }

@@ -56,7 +56,8 @@ impl Pools {
         is_foreign: impl Fn(PoolId) -> bool,
     ) -> Option<String> {
         let pools = self.ids().filter_map(|id| {
-            let values = self.availability_of(id, kind, ranges, now)?;
+            // A pool that has lost its members still keeps its values from the other Services.
+            let values = self.count_pool(id, kind, ranges, now, false)?;
             let is_exclusive = self.definition(id).exclusive && is_foreign(id);
             let (count, causes) = if is_exclusive {
                 (values.usable.saturating_sub(values.total_used()), "it is exclusive".to_owned())

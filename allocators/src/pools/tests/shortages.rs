@@ -97,6 +97,33 @@ fn an_exclusive_pool_has_no_free_value_if_a_strict_pool_takes_all_its_members(
     assert_eq!(range.is_wholly_usable(), is_free);
 }
 
+/// The exclusive pool `more`, whose members all belong to the strict pool `first`.
+fn with_displaced_pool(last: u16, reservations: &serde_json::Value) -> Cluster {
+    let gold = json!({"matchLabels": {"tier": "gold"}});
+    let first = json!({"serviceSelector": gold, "priority": 1, "fallback": "Forbidden"});
+    let more = json!({"serviceSelector": gold, "exclusive": true, "reservations": reservations});
+    Cluster::new(&[team("first", 30000, 30001, &first), team("more", 30002, last, &more)])
+}
+
+#[test]
+fn a_rejection_names_an_exclusive_pool_that_has_lost_its_members() {
+    let (_, rejection) = fill_shared_ports(&mut with_displaced_pool(30049, &json!([])));
+    assert!(rejection.contains("ServicePool more withholds the most, 48 (it is exclusive)"), "{rejection}");
+}
+
+#[rstest]
+#[case::none(json!([]), false)]
+#[case::active(json!([{"nodePort": 30005, "namespace": "a", "name": "b"}]), true)]
+#[case::expired(json!([{"nodePort": 30005, "namespace": "a", "name": "b", "until": "1970-01-01T00:00:01Z"}]), false)]
+fn a_pool_that_has_lost_its_members_still_serves_its_reservations(
+    #[case] reservations: serde_json::Value,
+    #[case] expected: bool,
+) {
+    let cluster = with_displaced_pool(30009, &reservations);
+    assert_eq!(cluster.counts("more", Kind::Port).usable, 0);
+    assert_eq!(cluster.pools.serves_a_reservation("more", Kind::Port, &cluster.ledger, 60), expected);
+}
+
 fn tiers(operator: &str, values: &[&str]) -> serde_json::Value {
     json!({"serviceSelector": {"matchExpressions": [{"key": "tier", "operator": operator, "values": values}]}})
 }

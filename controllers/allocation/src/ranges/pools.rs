@@ -40,7 +40,7 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let name = pool.metadata.name.as_deref().unwrap_or_default();
     let usage = cache.pool_state().availability(name, cache.allocations(), now.as_second());
     let before = pool.status.clone().unwrap_or_default();
-    let ready = ready_condition(cache, name, &usage);
+    let ready = ready_condition(cache, name, &usage, now.as_second());
     let users = |kind| cache.users.largest(name, kind, MAX_NAMED_USERS).map(user).collect::<Vec<User>>();
     let is_allocated = |value| cache.allocations().contains(value);
     let other_causes = |kind| cache.pool_state().other_causes(name, kind, now.as_second(), is_allocated);
@@ -90,11 +90,12 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     RangeDecision { finalizers: None, status, event }
 }
 
-/// A pool is ready if it has usable values of every kind that it lists.
-fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage) -> DesiredCondition {
+/// A pool is ready if it has usable or reserved values of every kind that it lists.
+fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage, now: Seconds) -> DesiredCondition {
     let faults = cache.pool_state().faults().iter().filter(|fault| fault.pool == name);
     let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
-    let empty = usage.iter().find(|(_, values)| values.usable == 0);
+    let is_reserving = |kind| cache.pool_state().serves_a_reservation(name, kind, cache.allocations(), now);
+    let empty = usage.iter().find(|(kind, values)| values.usable == 0 && !is_reserving(**kind));
     let is_ready = faults.is_empty() && empty.is_none();
     let (reason, message) = match empty {
         _ if !faults.is_empty() => ("Faulty", faults.join("; ")),
