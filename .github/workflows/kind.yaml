@@ -29,7 +29,7 @@ jobs:
         with: {persist-credentials: false}
       # hack/install-tools.sh cannot provide Helm and kubectl here, because conda-forge has no Kubernetes for Linux on Arm.
       - uses: azure/setup-helm@v5
-        with: {version: v4.2.0}
+        with: {version: v4.3.3}
       - uses: helm/kind-action@v1
         with: {version: v0.33.0, kubectl_version: "${{ matrix.kubernetes }}", install_only: true}
       - uses: ./.github/actions/rust
