@@ -6,7 +6,7 @@
 #   macos              the program and its tests type-check for Apple silicon; see hack/check-macos.sh
 #   arm                the demo, `verify` and the proxy work on an emulated arm64 machine; see hack/test-arm.sh
 #   libraries          another program can use both libraries with an older Kubernetes version
-#   flags              every command keeps the flags and the environment variables of the last release
+#   flags              every command keeps the flags and the environment variables of the last release, unless the changelog names them
 #   package            the crates can be packaged
 #   tests              the slow variants of CI's tests, all seeds of the simulation, and 100 of the control experiment
 #   kind               the command of the kind guide passes on kind and Podman, with the binary that it builds for users
@@ -51,10 +51,13 @@ list_flags() {
 }
 
 keeps_released_flags() {
-    local released lost
+    local released steps entry lost=
     released=$(git show "$release:docs/cli.md" | list_flags)
-    lost=$(comm -23 <(echo "$released") <(list_flags <docs/reference/cli.md))
-    echo "$(wc -l <<<"$released") released flags and variables; lost: ${lost:-none}"
+    steps=$(awk '/^##/ { wanted = $0 == "### Before you upgrade" } wanted' CHANGELOG.md)
+    while read -r entry; do
+        [[ -z $entry || $steps == *"\`${entry##* }\`"* ]] || lost+=$'\n'$entry
+    done < <(comm -23 <(echo "$released") <(list_flags <docs/reference/cli.md))
+    echo "$(wc -l <<<"$released") released flags and variables; removed without an upgrade step: ${lost:-none}"
     [[ -n $released && -z $lost ]]
 }
 

@@ -159,7 +159,8 @@ dead_endpoint_is_unready() { [ "$(kubectl get endpointslice checked -o 'jsonpath
 with_helm() {
     local files=hack/cluster/upgrade port address
     kubectl apply -f $files/monitoring-crds.yaml >/dev/null
-    helm install test "$work/old/$chart" -f $files/values.yaml --set image.tag=old
+    # A release that has reused its values since 0.11.0 has strictByDefault.
+    helm install test "$work/old/$chart" -f $files/values.yaml --set image.tag=old,webhook.strictByDefault=true
     start_workload
     # The server of the checked endpoint has an address that Kubernetes does not know, and ends with its node.
     cluster exec ip address add 198.51.100.101/24 dev eth0
@@ -173,9 +174,8 @@ with_helm() {
     done
     verify installed old
 
-    upgrade_stops "proxy.mode is required" -f $files/values.yaml
-    upgrade_stops "proxy.mode is required" --reuse-values
-    helm upgrade test $chart -f $files/values.yaml --set image.tag=new,proxy.mode=nftables
+    upgrade_stops strictByDefault --reuse-values
+    helm upgrade test $chart --reset-then-reuse-values --set image.tag=new,webhook.strictByDefault=null
     verify upgraded new
 
     helm rollback test 1 --no-hooks

@@ -132,7 +132,7 @@ endpointHealth:
 # Read-only controllers that report where they would differ from the active ones.
 shadow:
   enabled: false
-  # resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 256Mi}}
+  # resources: {requests: {cpu: 20m, memory: 64Mi}}
 
 # ServiceMonitors and alerts for the enabled components, and a Grafana dashboard. Needs the Prometheus operator.
 monitoring:

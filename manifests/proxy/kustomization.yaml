@@ -26,8 +26,8 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/args/2
         value: --cluster-cidr=REPLACE-WITH-POD-CIDRS
-      # iptables, which is kube-proxy's default, nftables or ipvs; see docs/reference/proxy.md. Releases before 0.12.0 used nftables,
-      # which serves node ports only on the Node's primary addresses, and opens nothing in a firewall.
+      # iptables, which is kube-proxy's default, nftables or ipvs; see docs/reference/proxy.md.
+      # nftables serves node ports only on the Node's primary addresses, and opens nothing in a firewall.
       - op: add
         path: /spec/template/spec/containers/0/args/3
         value: --proxy-mode=REPLACE-WITH-MODE

@@ -38,7 +38,7 @@ Where the proxy's settings come from, as YAML:
     {{- $errors = append $errors "proxy.clusterCIDRs is required, because the proxy does not use kube-proxy's ConfigMap. Set it to the cluster's pod ranges, one for each IP family." -}}
   {{- end -}}
   {{- if not $hasMode -}}
-    {{- $errors = append $errors "proxy.mode is required, because the proxy does not use kube-proxy's ConfigMap. Set it to iptables, which is kube-proxy's default and serves node ports on all addresses, or to nftables or ipvs. Releases before 0.12.0 used nftables, which serves them only on each Node's primary addresses and opens nothing in a firewall." -}}
+    {{- $errors = append $errors "proxy.mode is required, because the proxy does not use kube-proxy's ConfigMap. Set it to iptables, which is kube-proxy's default and serves node ports on all addresses, or to ipvs, or to nftables, which serves them only on each Node's primary addresses and opens nothing in a firewall." -}}
   {{- end -}}
 {{- else if $installed -}}
   {{- /* The ConfigMap's settings apply. They must not replace other pod ranges of the installed proxy, or open node ports. */ -}}
@@ -50,9 +50,8 @@ Where the proxy's settings come from, as YAML:
   {{- if and (not $hasRanges) $ranges (ne $ranges $nextRanges) -}}
     {{- $errors = append $errors (printf "This upgrade would change the proxy's pod ranges from %q to %q, the clusterCIDR of kube-proxy's ConfigMap. Set proxy.clusterCIDRs to the right ranges, or correct the ConfigMap." $ranges $nextRanges) -}}
   {{- end -}}
-  {{- $usesNftables := or (contains "--proxy-mode=nftables" $args) (not (regexMatch "--(proxy-mode|config)=" $args)) -}}
   {{- $nextMode := $next.mode | default "iptables" -}}
-  {{- if and (not $hasMode) $usesNftables (ne $nextMode "nftables") -}}
+  {{- if and (not $hasMode) (contains "--proxy-mode=nftables" $args) (ne $nextMode "nftables") -}}
     {{- $errors = append $errors (printf "This upgrade would change the proxy's mode from nftables to %s, the mode of kube-proxy's ConfigMap, which opens node ports on more addresses. Set proxy.mode to one of the two." $nextMode) -}}
   {{- end -}}
 {{- end -}}

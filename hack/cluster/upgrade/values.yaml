@@ -4,6 +4,7 @@ proxy:
   enabled: true
   apiServer: {host: 198.51.100.11}
   clusterCIDRs: [10.244.0.0/16]
+  mode: nftables
 loadBalancer:
   enabled: true
   announcer:

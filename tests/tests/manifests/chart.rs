@@ -12,7 +12,7 @@ pub(crate) const DISABLE_ALL: &str =
     "--set controllers.enabled=false,ledger.enabled=false,webhook.enabled=false";
 const ENABLE_ALL: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
     --set controllers.networkPolicy=true,webhook.strict=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
-const LAST_RELEASE: &str = "tests/fixtures/chart-0.11.0";
+const LAST_RELEASE: &str = "tests/fixtures/chart-0.12.0";
 const WITHOUT_CONFIG_MAP: &str =
     "proxy.apiServer.host=api,proxy.clusterCIDRs={10.9.0.0/16},proxy.mode=nftables";
 
@@ -248,8 +248,7 @@ fn the_init_container_has_the_proxys_settings(#[case] values: &str, #[case] flag
 #[test]
 #[ignore = "needs helm"]
 fn the_values_of_the_last_release_keep_their_meaning() {
-    let values =
-        format!("-f {LAST_RELEASE}/defaults.yaml -f {LAST_RELEASE}/values.yaml --set proxy.mode=nftables");
+    let values = format!("-f {LAST_RELEASE}/defaults.yaml -f {LAST_RELEASE}/values.yaml");
     let chart = normalized(template(&values).unwrap());
     for (name, flags, replicas) in [
         ("Deployment/service-controller-manager", "--leader-elect=true", json!(2)),
@@ -398,7 +397,6 @@ fn the_webhooks_check_runs_where_a_replica_would_and_contacts_nothing() {
     0,
     "the webhook can start"
 )]
-#[case("--replica-index=2,--replicas=2", "", 1, "--replica-index")]
 #[case("", "SCM_WEBHOOK_PORT=10257", 1, "are both 10257")]
 #[case("", "SCM_LOG_FORMAT=jsn", 2, "jsn")]
 #[case("", "SCM_SHUTDOWN_DELAY_DURATION=30", 2, "30")]

@@ -297,17 +297,10 @@ fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
         );
     }
 
-    // An upgrade that forgets the mode must not open node ports. The chart of 0.11.0 passed no mode, which meant `nftables`.
-    let remove_the_mode = "kubectl -n kube-system get daemonset service-node-proxy -o yaml |
-        grep -v -e --proxy-mode | kubectl replace --field-manager=helm -f -";
-    for change in ["true", remove_the_mode] {
-        shell.assert_fails(
-            &format!("{change}; kube_proxy iptables 10.9.0.0/16; upgrade old"),
-            "mode from nftables to iptables",
-        );
-    }
+    // An upgrade that forgets the mode must not open node ports.
+    shell.assert_fails("kube_proxy iptables 10.9.0.0/16; upgrade old", "mode from nftables to iptables");
     shell.assert_prints(
-        "kube_proxy nftables 10.9.0.0/16; upgrade old --no-hooks --force-conflicts; pod kube-system; helm uninstall test --namespace old",
+        "kube_proxy nftables 10.9.0.0/16; upgrade old --no-hooks; pod kube-system; helm uninstall test --namespace old",
         &["--config=", r#""configMap":{"defaultMode":420,"name":"kube-proxy"}"#],
         &["--cluster-cidr", "KUBERNETES_SERVICE_HOST"],
     );

@@ -64,7 +64,7 @@ async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
     assert_eq!(from_client(NODE_PORT).is_some(), is_node_port_reachable, "{rules}");
 }
 
-/// The image of release 0.11.0 had no iptables programs, so its proxy wrote nothing to a legacy firewall.
+/// A proxy without the iptables programs writes nothing to a legacy firewall.
 #[rstest]
 #[case::open("ACCEPT", false)]
 #[case::closed("DROP", false)]
