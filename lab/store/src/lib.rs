@@ -33,7 +33,7 @@ mod types;
 mod watch;
 
 #[cfg(test)]
-mod contract;
+mod tests;
 
 pub use engine::Store;
 pub use error::{Gone, ObjectError, StoreError, WriteError};

@@ -17,7 +17,7 @@ use service_proxy::{
     endpoint::{EndpointAddress, Protocol, ServiceKey},
     nft::{
         model::NatOrder,
-        trace::{Packet, TraceResult, Tracer},
+        testing::trace::{Packet, TraceResult, Tracer},
     },
     plan::RuleLayout,
     sync::PlanInputs,

@@ -1,10 +1,8 @@
-//! The nftables rules: their model, diffs between states, rendering as text, packet tracing, and the interface to the kernel.
+//! The nftables rules: their model, diffs between states, rendering as text, and the interface to the kernel.
 //!
 //! This module defines the model of one table. [`crate::plan`] builds that model from Services.
 
 pub mod diff;
-#[cfg(test)]
-pub(crate) mod fake;
 pub mod features;
 pub mod inspect;
 pub(crate) mod json;
@@ -15,5 +13,5 @@ pub mod op;
 pub mod render;
 pub mod run;
 pub(crate) mod shared;
-pub mod trace;
+pub mod testing;
 pub mod wire;

@@ -13,7 +13,7 @@ use crate::{
     nft::{
         diff::{Change, Table},
         model::{Container, Key, Side, Statement},
-        trace::{Packet, TraceResult, Tracer},
+        testing::trace::{Packet, TraceResult, Tracer},
     },
     sync::PlanInputs,
     track::{Cluster, WatchEvent},

@@ -9,7 +9,7 @@ use super::{writer::STEPS_PER_TRANSACTION, *};
 use crate::{
     config::{NodeView, RuleSettings},
     nft::{
-        fake::{FakeError, FakeKernel},
+        testing::fake::{FakeError, FakeKernel},
         wire::Snapshot,
     },
     track::{Cluster, WatchEvent},

@@ -34,7 +34,7 @@ pub(crate) mod secret;
 pub(crate) mod service;
 pub(crate) mod service_admission;
 #[cfg(test)]
-mod service_histories;
+mod service_history_tests;
 mod service_log;
 mod service_size;
 pub(crate) mod service_takeover;

@@ -8,7 +8,7 @@ mod elements;
 mod encode;
 mod expr;
 #[cfg(test)]
-mod fuzz;
+mod fuzz_tests;
 mod set_names;
 mod shared;
 mod slots;

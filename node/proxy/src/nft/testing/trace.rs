@@ -8,7 +8,7 @@ use std::{
     net::IpAddr,
 };
 
-use super::{
+use crate::nft::{
     diff::{Slot, Table},
     model::{BaseKind, Chain, Container, Element, Hook, Key, Side, Statement, Verdict},
     shared::{FrontendKind, Route, SharedSet, Term},

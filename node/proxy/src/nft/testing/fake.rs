@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
+use crate::names::Name;
+use crate::nft::{
     diff::Slot,
     model::{AffinitySet, Chain, Container, Element, Rule, Statement, Verdict},
     op::Op,
 };
-use crate::names::Name;
 
 /// The reason why a transaction is rejected. Each variant corresponds to an error of the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
