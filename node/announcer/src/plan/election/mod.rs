@@ -14,7 +14,7 @@ mod links;
 mod peers;
 mod round;
 #[cfg(test)]
-mod simulation;
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
