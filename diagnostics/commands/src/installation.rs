@@ -6,7 +6,7 @@ use kube::Client;
 use serde_json::Value;
 use service_allocators::admission::Enforcer;
 use service_api::keys;
-use service_findings::explain::Kind;
+use service_client::objects::ObjectKind;
 use service_findings::input::{Input, WEBHOOK_CONFIGURATIONS};
 use service_findings::server_range::{CRDS, PUBLISHING_CRD, PublishedRange};
 
@@ -43,7 +43,7 @@ pub(crate) async fn find_enforcer(client: &Client, input: &mut Input) -> Result<
 /// Whether a Service has EndpointSlices that the user may read, and none has a ready endpoint.
 async fn is_down(client: &Client, service: &ServiceReference) -> Result<bool, FetchError> {
     let selector = format!("{}={}", keys::SERVICE_NAME, service.name);
-    let query = Query::of(Kind::EndpointSlice, Some(&service.namespace)).selected("labelSelector", &selector);
+    let query = Query::of(ObjectKind::Slices, Some(&service.namespace)).selected("labelSelector", &selector);
     let mut are_ready = Vec::new();
     let mut read = |item: Item<'_>| {
         let slice: Value = serde_json::from_slice(item.json)?;

@@ -9,7 +9,8 @@ use serde_json::{Value, from_value, json};
 use service_allocators::load_balancer::Advertisement;
 use service_announcer::{EndpointState, NodeId, Scope, find_candidates, to_cached_slice};
 use service_api::address::Family;
-use service_findings::explain::{self, Kind, Settings, Snapshot, Subject};
+use service_client::objects::ObjectKind;
+use service_findings::explain::{self, Settings, Snapshot, Subject};
 use service_proxy::{
     agent::health_port,
     config::{LocalTraffic, Mode, NodeView, RuleSettings},
@@ -268,9 +269,11 @@ impl Scenario {
     fn check_explanation(&self, policy: &str, addresses: [&str; 2]) {
         let mut snapshot = Snapshot::of_server(Subject::All);
         let (nodes, service) = (NODES.map(node_object), std::slice::from_ref(&self.service));
-        for (kind, objects) in
-            [(Kind::Service, service), (Kind::Node, &nodes[..]), (Kind::EndpointSlice, &self.slices[..])]
-        {
+        for (kind, objects) in [
+            (ObjectKind::Services, service),
+            (ObjectKind::Nodes, &nodes[..]),
+            (ObjectKind::Slices, &self.slices[..]),
+        ] {
             snapshot.mark_known(kind);
             for object in objects {
                 snapshot.add(kind, object.to_string().as_bytes()).unwrap();

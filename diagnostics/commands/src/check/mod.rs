@@ -10,9 +10,10 @@ pub(super) mod text;
 use jiff::Timestamp;
 use kube::Client;
 use service_client::connect::{self, ClientHooks, ClusterError};
+use service_client::objects::ObjectKind;
 use service_findings::check::{CheckReport, Scope, check};
+use service_findings::explain::Settings;
 use service_findings::explain::report::Severity;
-use service_findings::explain::{Kind, Settings};
 use service_findings::input::Input;
 use service_findings::words::counted;
 
@@ -259,7 +260,7 @@ async fn add_cluster(
     if input.depends_on_enforcer(args.all_namespaces) {
         crate::installation::find_enforcer(client, input).await?;
     }
-    match input.snapshot().missing().find(|(kind, _)| *kind == Kind::Service) {
+    match input.snapshot().missing().find(|(kind, _)| *kind == ObjectKind::Services) {
         Some((_, reason)) => Err(CheckError::Forbidden(reason.to_owned())),
         None => Ok(()),
     }

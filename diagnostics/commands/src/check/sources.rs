@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
 use crate::input::{self, DumpError, Item, Kustomization, Options, OwnedItem, Sink, Summary, UnreadCause};
-use service_findings::explain::{Kind, Snapshot, Subject};
+use service_client::objects::ObjectKind;
+use service_findings::explain::{Snapshot, Subject};
 use service_findings::input::{Input, Layout, Set};
 
 use super::CheckError;
@@ -106,7 +107,7 @@ impl<'a> Sources<'a> {
                 if !self.args.from_server {
                     load::record_covered_kinds(&mut input, &Summary::default());
                     // Treat the list of Services as complete even if it is empty, so that routes to missing Services are reported.
-                    input.snapshot().mark_known(Kind::Service);
+                    input.snapshot().mark_known(ObjectKind::Services);
                 }
                 input
             }

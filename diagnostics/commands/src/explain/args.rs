@@ -5,7 +5,8 @@ use std::{net::IpAddr, num::NonZeroUsize, path::PathBuf};
 use clap::Args;
 use service_allocators::NodePortRange;
 use service_api::labels::Selector;
-use service_findings::explain::{Kind, Subject};
+use service_client::objects::ObjectKind;
+use service_findings::explain::Subject;
 use service_history::logs::ObjectName;
 use service_telemetry::args::LoggingArgs;
 
@@ -116,8 +117,8 @@ impl ExplainArgs {
     ) -> Result<Subject, SubjectError> {
         let [kind] = self.target.as_slice() else { return Err(SubjectError::NameAndSelector) };
         let kind = match kind.to_lowercase().as_str() {
-            "service" | "services" | "svc" => Kind::Service,
-            "pod" | "pods" | "po" => Kind::Pod,
+            "service" | "services" | "svc" => ObjectKind::Services,
+            "pod" | "pods" | "po" => ObjectKind::Pods,
             other if other.contains('/') => return Err(SubjectError::NameAndSelector),
             "endpointslice" | "endpointslices" | "ip" | "ipaddress" | "ipaddresses" | "node-port"
             | "nodeport" | "nodeports" | "servicecidr" | "servicecidrs" | "nodeportrange"
@@ -164,10 +165,10 @@ impl ExplainArgs {
             },
             "servicecidr" | "servicecidrs" => Ok(Subject::Cidr(name.to_owned())),
             "nodeportrange" | "nodeportranges" => {
-                Ok(Subject::Range { kind: Kind::NodePortRange, name: name.to_owned() })
+                Ok(Subject::Range { kind: ObjectKind::NodePortRanges, name: name.to_owned() })
             }
             "servicepool" | "servicepools" => {
-                Ok(Subject::Range { kind: Kind::ServicePool, name: name.to_owned() })
+                Ok(Subject::Range { kind: ObjectKind::Pools, name: name.to_owned() })
             }
             _ => Err(SubjectError::Kind(kind)),
         }
@@ -303,8 +304,8 @@ mod tests {
     #[case(&["ip", "fd00::1"], Subject::Address("fd00::1".parse().unwrap()))]
     #[case(&["10.96.0.10"], Subject::Address("10.96.0.10".parse().unwrap()))]
     #[case(&["servicecidr", "kubernetes"], Subject::Cidr("kubernetes".to_owned()))]
-    #[case(&["nodeportrange", "kubernetes"], Subject::Range { kind: Kind::NodePortRange, name: "kubernetes".to_owned() })]
-    #[case(&["ServicePools.service-control-plane.io/gold"], Subject::Range { kind: Kind::ServicePool, name: "gold".to_owned() })]
+    #[case(&["nodeportrange", "kubernetes"], Subject::Range { kind: ObjectKind::NodePortRanges, name: "kubernetes".to_owned() })]
+    #[case(&["ServicePools.service-control-plane.io/gold"], Subject::Range { kind: ObjectKind::Pools, name: "gold".to_owned() })]
     #[case(&["hello.demo.svc.cluster.local."], service("demo", "hello"))]
     #[case(&["service", "hello.demo"], service("demo", "hello"))]
     #[case(&["http://hello.demo:80"], service("demo", "hello"))]
@@ -324,7 +325,7 @@ mod tests {
     #[test]
     fn a_selector_can_replace_the_name() {
         let selector = Selector::parse("app=web,tier!=db").unwrap();
-        let expected = Subject::Selected { kind: Kind::Pod, namespace: "demo".to_owned(), selector };
+        let expected = Subject::Selected { kind: ObjectKind::Pods, namespace: "demo".to_owned(), selector };
         assert_eq!(subject(&["pods", "-l", "app=web,tier!=db", "-n", "demo"]).unwrap(), expected);
         let wrong = parse::<Cli>(["explain", "pods", "-l", "app in web"]).err().unwrap().to_string();
         assert!(wrong.contains("unable to parse requirement"), "{wrong}");

@@ -9,7 +9,8 @@ use std::path::PathBuf;
 
 use kube::Client;
 use service_api::keys::{MANAGED_BY, SERVICE_NAME, SLICE_MANAGER};
-use service_findings::explain::{Kind, Snapshot, Subject, pools, range};
+use service_client::objects::ObjectKind;
+use service_findings::explain::{Snapshot, Subject, kind::KINDS, pools, range};
 use service_findings::input::{Input, OTHER_SERVICES, Object};
 
 use crate::input::{DumpError, FetchError, Fetched, Item, Query, Summary, fetch, fetch_all, read_all};
@@ -95,7 +96,7 @@ pub(crate) fn add_files(target: &mut dyn Target, files: &[PathBuf]) -> Result<()
 
 /// Records which kinds the files cover. A kind is covered if the files show all of the cluster's objects of that kind.
 pub(crate) fn record_covered_kinds(input: &mut Input, summary: &Summary) {
-    for kind in Kind::ALL {
+    for kind in KINDS {
         // Even an empty list in a dump covers its kind, because it shows that the cluster has no such objects. A manifest does not cover
         // its kind, because it gives no information about the cluster.
         if summary.has(kind.group(), kind.name()) && !input.has_manifest(kind) {
@@ -107,25 +108,44 @@ pub(crate) fn record_covered_kinds(input: &mut Input, summary: &Summary) {
 }
 
 /// Whether objects of a kind are relevant to the subject.
-fn is_relevant(subject: &Subject, kind: Kind) -> bool {
+fn is_relevant(subject: &Subject, kind: ObjectKind) -> bool {
     match subject {
-        Subject::Service { .. } | Subject::Selected { kind: Kind::Service, .. } => true,
+        Subject::Service { .. } | Subject::Selected { kind: ObjectKind::Services, .. } => true,
         Subject::Pod { .. } | Subject::Slice { .. } | Subject::Selected { .. } => matches!(
             kind,
-            Kind::Service | Kind::Pod | Kind::Node | Kind::EndpointSlice | Kind::Endpoints | Kind::Event
+            ObjectKind::Services
+                | ObjectKind::Pods
+                | ObjectKind::Nodes
+                | ObjectKind::Slices
+                | ObjectKind::Endpoints
+                | ObjectKind::Events
         ),
         Subject::Address(_) => matches!(
             kind,
-            Kind::Service | Kind::Pod | Kind::IpAddress | Kind::ServiceCidr | Kind::ServicePool
+            ObjectKind::Services
+                | ObjectKind::Pods
+                | ObjectKind::Addresses
+                | ObjectKind::Cidrs
+                | ObjectKind::Pools
         ),
         Subject::NodePort(_) => {
-            matches!(kind, Kind::Service | Kind::NodePort | Kind::NodePortRange | Kind::ServicePool)
+            matches!(
+                kind,
+                ObjectKind::Services | ObjectKind::NodePorts | ObjectKind::NodePortRanges | ObjectKind::Pools
+            )
         }
         Subject::Cidr(_) => {
-            matches!(kind, Kind::Service | Kind::Node | Kind::IpAddress | Kind::ServiceCidr | Kind::Event)
+            matches!(
+                kind,
+                ObjectKind::Services
+                    | ObjectKind::Nodes
+                    | ObjectKind::Addresses
+                    | ObjectKind::Cidrs
+                    | ObjectKind::Events
+            )
         }
         Subject::Range { .. } => range::USAGE_KINDS.contains(&kind),
-        Subject::All => kind != Kind::Event,
+        Subject::All => kind != ObjectKind::Events,
     }
 }
 
@@ -136,10 +156,10 @@ pub(crate) async fn from_server(client: &Client, subject: Subject) -> Result<Inp
     let mut loader = Loader::new(client, &mut input);
     let is_about_services = matches!(
         subject,
-        Subject::Service { .. } | Subject::Selected { kind: Kind::Service, .. } | Subject::All
+        Subject::Service { .. } | Subject::Selected { kind: ObjectKind::Services, .. } | Subject::All
     );
     loader.load(&initial_requests(&subject)).await?;
-    if is_relevant(&subject, Kind::NodePortRange) {
+    if is_relevant(&subject, ObjectKind::NodePortRanges) {
         loader.load_published_range().await;
     }
     match subject {
@@ -147,7 +167,7 @@ pub(crate) async fn from_server(client: &Client, subject: Subject) -> Result<Inp
             // The EndpointSlice controller's slices are skipped, because they list only pods, and the matching pods are already loaded.
             let custom = format!("{MANAGED_BY}!={SLICE_MANAGER}");
             loader
-                .load_optional([Query::of(Kind::EndpointSlice, None).selected("labelSelector", &custom)])
+                .load_optional([Query::of(ObjectKind::Slices, None).selected("labelSelector", &custom)])
                 .await;
             loader.load_pools().await;
         }
@@ -158,7 +178,7 @@ pub(crate) async fn from_server(client: &Client, subject: Subject) -> Result<Inp
         loader.load_pools().await;
         loader.load_related(subject.namespace()).await?;
         if let Subject::Service { namespace, .. } = &subject
-            && let Ok(Fetched::Whole) = loader.fetch(&Query::of(Kind::Service, Some(namespace))).await
+            && let Ok(Fetched::Whole) = loader.fetch(&Query::of(ObjectKind::Services, Some(namespace))).await
         {
             loader.snapshot().mark_other_services_known();
         }
@@ -207,7 +227,7 @@ pub(crate) async fn context_of_manifests(
     loader.load_published_range().await;
     loader.load_node_events().await;
     loader.load_pools().await;
-    if let Fetched::Refused(reason) = loader.fetch(&Query::of(Kind::Service, None)).await? {
+    if let Fetched::Refused(reason) = loader.fetch(&Query::of(ObjectKind::Services, None)).await? {
         loader.target.input().mark_related_missing(OTHER_SERVICES, reason);
     }
     if loader.snapshot().has_policy_manifests() {
@@ -297,7 +317,8 @@ impl<'a> Loader<'a> {
     /// Finds the Service selectors that match no pod in `namespace`, and searches all namespaces for such pods.
     async fn search_other_namespaces(&mut self, namespace: &str) {
         let snapshot = self.indexed_snapshot();
-        let namespace_index = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
+        let namespace_index =
+            snapshot.index.namespace(namespace).filter(|_| snapshot.knows(ObjectKind::Pods));
         let names = namespace_index.into_iter().flat_map(|namespace_index| namespace_index.services.keys());
         let unmatched = names.filter(|name| snapshot.index.pods_of(namespace, name) == 0);
         let selectors: BTreeSet<String> =
@@ -308,8 +329,8 @@ impl<'a> Loader<'a> {
         let others = self.indexed_snapshot().index.namespaces.keys().filter(|other| ***other != *namespace);
         let services = match others.collect::<Vec<_>>()[..] {
             [] => None,
-            [only] => Some(Query::of(Kind::Service, Some(only))),
-            _ => Some(Query::of(Kind::Service, None)),
+            [only] => Some(Query::of(ObjectKind::Services, Some(only))),
+            _ => Some(Query::of(ObjectKind::Services, None)),
         };
         self.load_optional(services).await;
     }
@@ -388,35 +409,37 @@ impl<'a> Loader<'a> {
 }
 
 /// One list request for each kind.
-fn lists(kinds: &[Kind], namespace: Option<&str>) -> Vec<Query> {
+fn lists(kinds: &[ObjectKind], namespace: Option<&str>) -> Vec<Query> {
     kinds.iter().map(|kind| Query::of(*kind, namespace)).collect()
 }
 
 fn events(namespace: Option<&str>, fields: &str) -> Query {
-    Query::of(Kind::Event, namespace).selected("fieldSelector", fields)
+    Query::of(ObjectKind::Events, namespace).selected("fieldSelector", fields)
 }
 
 /// Requests the metadata of at most `limit` pods, from all namespaces.
 fn pod_names(selector: &str, limit: usize) -> Query {
-    Query::of(Kind::Pod, None).selected("labelSelector", selector).metadata().first(limit)
+    Query::of(ObjectKind::Pods, None).selected("labelSelector", selector).metadata().first(limit)
 }
 
 fn cluster_scoped_requests() -> Vec<Query> {
-    use Kind::{IpAddress, Node, NodePort, NodePortRange, ServiceCidr, ServicePool};
-    lists(&[Node, ServiceCidr, IpAddress, NodePort, NodePortRange, ServicePool], None)
+    use ObjectKind::{Addresses, Cidrs, NodePortRanges, NodePorts, Nodes, Pools};
+    lists(&[Nodes, Cidrs, Addresses, NodePorts, NodePortRanges, Pools], None)
 }
 
 fn namespaced_requests(namespace: Option<&str>) -> Vec<Query> {
-    let mut queries = lists(&[Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints], namespace);
+    let mut queries = lists(
+        &[ObjectKind::Services, ObjectKind::Pods, ObjectKind::Slices, ObjectKind::Endpoints],
+        namespace,
+    );
     queries.extend(CAUSE_EVENTS.map(|fields| events(namespace, fields)));
     queries
 }
 
 /// The first requests for a subject, which are sent concurrently.
 fn initial_requests(subject: &Subject) -> Vec<Query> {
-    use Kind::{
-        EndpointSlice, Endpoints, Event, IpAddress, Node, NodePort, NodePortRange, Pod, Service, ServiceCidr,
-        ServicePool,
+    use ObjectKind::{
+        Addresses, Cidrs, Endpoints, Events, NodePortRanges, NodePorts, Nodes, Pods, Pools, Services, Slices,
     };
     let namespace = subject.namespace();
     let (in_namespace, in_cluster) = (|kinds| lists(kinds, namespace), |kinds| lists(kinds, None));
@@ -426,40 +449,38 @@ fn initial_requests(subject: &Subject) -> Vec<Query> {
     match subject {
         Subject::Service { name, .. } => {
             let own = vec![
-                Query::named(Service, namespace, name),
-                Query::of(Pod, namespace),
-                Query::of(EndpointSlice, namespace)
-                    .selected("labelSelector", &format!("{SERVICE_NAME}={name}")),
+                Query::named(Services, namespace, name),
+                Query::of(Pods, namespace),
+                Query::of(Slices, namespace).selected("labelSelector", &format!("{SERVICE_NAME}={name}")),
                 Query::named(Endpoints, namespace, name),
                 events(namespace, &format!("involvedObject.name={name}")),
             ];
-            [own, in_cluster(&[Node, NodePortRange, ServiceCidr, ServicePool])].concat()
+            [own, in_cluster(&[Nodes, NodePortRanges, Cidrs, Pools])].concat()
         }
-        Subject::Selected { kind: Service, .. } => {
-            [in_namespace(&[Service, Pod, EndpointSlice, Endpoints, Event]), cluster_scoped_requests()]
-                .concat()
+        Subject::Selected { kind: Services, .. } => {
+            [in_namespace(&[Services, Pods, Slices, Endpoints, Events]), cluster_scoped_requests()].concat()
         }
         Subject::Selected { .. } => {
-            [in_namespace(&[Service, Pod, EndpointSlice, Event]), in_cluster(&[Node])].concat()
+            [in_namespace(&[Services, Pods, Slices, Events]), in_cluster(&[Nodes])].concat()
         }
         Subject::Pod { name, .. } => {
-            [in_namespace(&[Service, Pod, EndpointSlice]), in_cluster(&[Node]), events_about("Pod", name)]
+            [in_namespace(&[Services, Pods, Slices]), in_cluster(&[Nodes]), events_about("Pod", name)]
                 .concat()
         }
         Subject::Slice { name, .. } => {
-            let objects = in_namespace(&[Service, Pod, EndpointSlice, Endpoints]);
-            [objects, in_cluster(&[Node]), events_about("EndpointSlice", name)].concat()
+            let objects = in_namespace(&[Services, Pods, Slices, Endpoints]);
+            [objects, in_cluster(&[Nodes]), events_about("EndpointSlice", name)].concat()
         }
         Subject::Address(ip) => {
             let own = vec![
-                Query::named(IpAddress, None, &ip.to_string()),
-                Query::of(Pod, None).selected("fieldSelector", &format!("status.podIP={ip}")),
+                Query::named(Addresses, None, &ip.to_string()),
+                Query::of(Pods, None).selected("fieldSelector", &format!("status.podIP={ip}")),
             ];
-            [own, in_cluster(&[Service, Node, ServiceCidr, ServicePool])].concat()
+            [own, in_cluster(&[Services, Nodes, Cidrs, Pools])].concat()
         }
-        Subject::NodePort(_) => in_cluster(&[Service, NodePort, NodePortRange, ServicePool]),
+        Subject::NodePort(_) => in_cluster(&[Services, NodePorts, NodePortRanges, Pools]),
         Subject::Cidr(name) => {
-            [in_cluster(&[ServiceCidr, IpAddress, Service, Node]), events_about("ServiceCIDR", name)].concat()
+            [in_cluster(&[Cidrs, Addresses, Services, Nodes]), events_about("ServiceCIDR", name)].concat()
         }
         Subject::Range { .. } => in_cluster(&range::USAGE_KINDS),
         Subject::All => [cluster_scoped_requests(), namespaced_requests(None)].concat(),
@@ -473,12 +494,14 @@ fn follow_up_requests(snapshot: &Snapshot) -> (Vec<Query>, Vec<Query>) {
     let Subject::Service { namespace, name } = snapshot.subject() else { return (required, optional) };
     if snapshot.is_pending(namespace, name) {
         // Only the allocations of the whole cluster show whether a range is full.
-        required.extend(lists(&[Kind::IpAddress, Kind::NodePort], None));
-        optional.push(Query::of(Kind::Service, None));
+        required.extend(lists(&[ObjectKind::Addresses, ObjectKind::NodePorts], None));
+        optional.push(Query::of(ObjectKind::Services, None));
     } else {
         let (addresses, ports) = snapshot.values_of(namespace, name);
-        required.extend(addresses.iter().map(|ip| Query::named(Kind::IpAddress, None, &ip.to_string())));
-        required.extend(ports.iter().map(|port| Query::named(Kind::NodePort, None, &port.to_string())));
+        required
+            .extend(addresses.iter().map(|ip| Query::named(ObjectKind::Addresses, None, &ip.to_string())));
+        required
+            .extend(ports.iter().map(|port| Query::named(ObjectKind::NodePorts, None, &port.to_string())));
     }
     let namespace_index = snapshot.index.namespace(namespace);
     if namespace_index.is_some_and(|namespace_index| namespace_index.pods.pods_of(name).any(|pod| !pod.ready))
@@ -576,12 +599,12 @@ mod tests {
 
     #[tokio::test]
     async fn each_kind_is_requested_once_for_a_label_selector() {
-        for kind in [Kind::Service, Kind::Pod] {
+        for kind in [ObjectKind::Services, ObjectKind::Pods] {
             let requested = RequestLog::default();
             let selector = service_api::labels::Selector::parse("app=web").unwrap();
             let subject = Subject::Selected { kind, namespace: "demo".into(), selector };
             let snapshot = from_server(&client(&requested), subject).await.unwrap().finish(0);
-            let expected = if kind == Kind::Pod { ["a", "b"].as_slice() } else { &[] };
+            let expected = if kind == ObjectKind::Pods { ["a", "b"].as_slice() } else { &[] };
             assert_eq!(snapshot.selected(), expected);
             let mut requested = requested.lock().clone();
             let request_count = requested.len();

@@ -8,7 +8,8 @@ mod text;
 mod web;
 
 use serde::Serialize;
-use service_findings::explain::{self, Kind, Settings, Snapshot, Subject};
+use service_client::objects::ObjectKind;
+use service_findings::explain::{self, Settings, Snapshot, Subject};
 
 pub use self::web::ClusterExplainer;
 use crate::explain::args::{ExplainArgs, SubjectError};
@@ -109,9 +110,9 @@ pub async fn run(args: ExplainArgs) -> Result<(), ExplainError> {
 async fn in_other_namespaces(client: &kube::Client, subject: &Subject) -> Vec<String> {
     const MAX_SUGGESTIONS: usize = 5;
     let (kind, name) = match subject {
-        Subject::Service { name, .. } => (Kind::Service, name),
-        Subject::Pod { name, .. } => (Kind::Pod, name),
-        Subject::Slice { name, .. } => (Kind::EndpointSlice, name),
+        Subject::Service { name, .. } => (ObjectKind::Services, name),
+        Subject::Pod { name, .. } => (ObjectKind::Pods, name),
+        Subject::Slice { name, .. } => (ObjectKind::Slices, name),
         _ => return Vec::new(),
     };
     let request = Query::of(kind, None)
@@ -153,17 +154,17 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
     Ok(match subject {
         Subject::Service { namespace, name } => {
             let explanation = explain::service(snapshot, namespace, name, &settings)
-                .ok_or_else(|| not_found(Kind::Service, format!("{namespace}/{name}")))?;
+                .ok_or_else(|| not_found(ObjectKind::Services, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::service(&explanation, can_probe, paint, show))
         }
         Subject::Pod { namespace, name } => {
             let explanation = explain::pod(snapshot, namespace, name, &settings)
-                .ok_or_else(|| not_found(Kind::Pod, format!("{namespace}/{name}")))?;
+                .ok_or_else(|| not_found(ObjectKind::Pods, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::pod(&explanation, paint, show))
         }
         Subject::Slice { namespace, name } => {
             let explanation = explain::slice(snapshot, namespace, name, &settings)
-                .ok_or_else(|| not_found(Kind::EndpointSlice, format!("{namespace}/{name}")))?;
+                .ok_or_else(|| not_found(ObjectKind::Slices, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::slice(&explanation, paint, show))
         }
         Subject::Address(ip) => {
@@ -184,7 +185,7 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
         }
         Subject::Cidr(name) => {
             let explanation = explain::cidr(snapshot, name, &settings)
-                .ok_or_else(|| not_found(Kind::ServiceCidr, name.clone()))?;
+                .ok_or_else(|| not_found(ObjectKind::Cidrs, name.clone()))?;
             format_output(format, &explanation, || text::cidr(&explanation, paint, show))
         }
         Subject::Range { kind, name } => {
@@ -192,18 +193,21 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
                 .ok_or_else(|| not_found(*kind, name.clone()))?;
             format_output(format, &explanation, || text::range(*kind, &explanation, paint, show))
         }
-        Subject::Selected { kind: Kind::Service, .. } | Subject::All => {
+        Subject::Selected { kind: ObjectKind::Services, .. } | Subject::All => {
             let explanation =
                 explain::services(snapshot, &args.selector.clone().unwrap_or_default(), &settings);
-            let explanation = non_empty(snapshot, Kind::Service, explanation)?;
+            let explanation = non_empty(snapshot, ObjectKind::Services, explanation)?;
             list(format, "ServiceExplanationList", &explanation, &|explanation| {
                 text::service(explanation, can_probe, paint, show)
             })
         }
         Subject::Selected { namespace, .. } => {
             let explain = |name: &String| explain::pod(snapshot, namespace, name, &settings);
-            let explanation =
-                non_empty(snapshot, Kind::Pod, snapshot.selected().iter().filter_map(explain).collect())?;
+            let explanation = non_empty(
+                snapshot,
+                ObjectKind::Pods,
+                snapshot.selected().iter().filter_map(explain).collect(),
+            )?;
             list(format, "PodExplanationList", &explanation, &|explanation| {
                 text::pod(explanation, paint, show)
             })
@@ -211,7 +215,7 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
     })
 }
 
-fn non_empty<T>(snapshot: &Snapshot, kind: Kind, found: Vec<T>) -> Result<Vec<T>, ExplainError> {
+fn non_empty<T>(snapshot: &Snapshot, kind: ObjectKind, found: Vec<T>) -> Result<Vec<T>, ExplainError> {
     if !found.is_empty() {
         return Ok(found);
     }
@@ -244,7 +248,12 @@ struct ExplanationList<'a, T> {
 }
 
 /// The error for an object that is missing from the snapshot. Either the object does not exist, or its kind could not be read.
-fn missing_object_error(snapshot: &Snapshot, kind: Kind, name: &str, near: Vec<String>) -> ExplainError {
+fn missing_object_error(
+    snapshot: &Snapshot,
+    kind: ObjectKind,
+    name: &str,
+    near: Vec<String>,
+) -> ExplainError {
     let what = format!("{} {name}", kind.name());
     let unknown = snapshot.missing().find(|(missing, _)| *missing == kind);
     match unknown {

@@ -11,9 +11,10 @@ use jiff::Timestamp;
 use kube::Client;
 use serde::Serialize;
 use serde_json::Value;
+use service_client::objects::ObjectKind;
 use service_endpoints::cache::verdict::EndpointOptions;
 use service_findings::check::{Scope, check};
-use service_findings::explain::{self, Kind, Settings, Snapshot, Subject};
+use service_findings::explain::{self, Settings, Snapshot, Subject};
 use service_findings::input::{Input, WEBHOOK_CONFIGURATIONS};
 use service_web::{Explainer, Rejection};
 use tokio::runtime::Handle;
@@ -130,21 +131,21 @@ fn explanation(snapshot: &Snapshot, settings: &Settings) -> Result<Value, Explai
     let (value, kind, what) = match subject {
         Subject::Service { namespace, name } => {
             let found = explain::service(snapshot, namespace, name, settings);
-            (json(found), Kind::Service, format!("{namespace}/{name}"))
+            (json(found), ObjectKind::Services, format!("{namespace}/{name}"))
         }
         Subject::Pod { namespace, name } => {
             let found = explain::pod(snapshot, namespace, name, settings);
-            (json(found), Kind::Pod, format!("{namespace}/{name}"))
+            (json(found), ObjectKind::Pods, format!("{namespace}/{name}"))
         }
         Subject::Slice { namespace, name } => {
             let found = explain::slice(snapshot, namespace, name, settings);
-            (json(found), Kind::EndpointSlice, format!("{namespace}/{name}"))
+            (json(found), ObjectKind::Slices, format!("{namespace}/{name}"))
         }
         Subject::Address(ip) => {
             let found = explain::address(snapshot, *ip);
             (
                 Some(with_certainty(&found, found.holding.is_certain(&found.unknown))),
-                Kind::IpAddress,
+                ObjectKind::Addresses,
                 ip.to_string(),
             )
         }
@@ -152,24 +153,25 @@ fn explanation(snapshot: &Snapshot, settings: &Settings) -> Result<Value, Explai
             let found = explain::node_port(snapshot, *port);
             (
                 Some(with_certainty(&found, found.holding.is_certain(&found.unknown))),
-                Kind::NodePort,
+                ObjectKind::NodePorts,
                 port.to_string(),
             )
         }
         Subject::Cidr(name) => {
-            (json(explain::cidr(snapshot, name, settings)), Kind::ServiceCidr, name.clone())
+            (json(explain::cidr(snapshot, name, settings)), ObjectKind::Cidrs, name.clone())
         }
         Subject::All => {
-            let report = snapshot.knows(Kind::Service).then(|| check(snapshot, &Scope::default(), settings));
+            let report =
+                snapshot.knows(ObjectKind::Services).then(|| check(snapshot, &Scope::default(), settings));
             let unknown = report.iter().flat_map(|report| &report.unknown);
             let next_steps: Value = unknown.filter(|one| one.is_next_step()).map(|one| one.kind).collect();
             let mut value = json(report);
             if let Some(value) = &mut value {
                 value["nextSteps"] = next_steps;
             }
-            (value, Kind::Service, "list".to_owned())
+            (value, ObjectKind::Services, "list".to_owned())
         }
-        Subject::Range { .. } | Subject::Selected { .. } => (None, Kind::Service, String::new()),
+        Subject::Range { .. } | Subject::Selected { .. } => (None, ObjectKind::Services, String::new()),
     };
     value.ok_or_else(|| missing_object_error(snapshot, kind, &what, explain::near_names(snapshot, subject)))
 }

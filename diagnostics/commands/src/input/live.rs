@@ -6,7 +6,7 @@ use kube::Client;
 use kube::client::Body;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use service_findings::explain::Kind;
+use service_client::objects::ObjectKind;
 use tower::BoxError;
 
 use super::collect::{Collector, Item};
@@ -28,7 +28,7 @@ pub struct Query {
     extent: Extent,
     metadata_only: bool,
     /// The kind of the objects, if the query was built from one. A metadata-only response does not state it.
-    kind: Option<Kind>,
+    kind: Option<ObjectKind>,
     /// The query to send instead if this one is forbidden.
     if_forbidden: Option<Box<Query>>,
 }
@@ -54,18 +54,18 @@ impl Query {
     }
 
     /// All objects of a kind, in one namespace or in all.
-    pub fn of(kind: Kind, namespace: Option<&str>) -> Self {
-        Self { kind: Some(kind), ..Self::list(kind.path(namespace)) }
+    pub fn of(kind: ObjectKind, namespace: Option<&str>) -> Self {
+        Self { kind: Some(kind), ..Self::list(kind.path_in(namespace)) }
     }
 
     /// One object of a kind. If that request is forbidden, the kind is listed with the name as a selector. The web UI needs this, because
     /// it uses the controllers' role, which allows `list` but not `get`.
-    pub(crate) fn named(kind: Kind, namespace: Option<&str>, name: &str) -> Self {
+    pub(crate) fn named(kind: ObjectKind, namespace: Option<&str>, name: &str) -> Self {
         let list = Self::of(kind, namespace).selected("fieldSelector", &format!("metadata.name={name}"));
         Self {
             kind: Some(kind),
             if_forbidden: Some(Box::new(list)),
-            ..Self::one(&kind.path(namespace), name)
+            ..Self::one(&kind.path_in(namespace), name)
         }
     }
 
@@ -84,7 +84,7 @@ impl Query {
     }
 
     /// The kind that the query was built from.
-    pub(crate) fn kind(&self) -> Option<Kind> {
+    pub(crate) fn kind(&self) -> Option<ObjectKind> {
         self.kind
     }
 

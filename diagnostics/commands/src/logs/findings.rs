@@ -8,9 +8,10 @@ use std::{
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use kube::Client;
+use service_client::objects::ObjectKind;
 use service_findings::{
     check::{OutageCause, Scope, check},
-    explain::{Kind, Settings, Snapshot, Subject},
+    explain::{Settings, Snapshot, Subject},
     input::Input,
 };
 use tokio::time::timeout;
@@ -60,7 +61,7 @@ async fn check_scope(client: &Client, namespace: Option<&str>) -> Result<Finding
     let settings = Settings { now: Timestamp::now().as_second(), ..Settings::default() };
     let snapshot = input.finish(settings.now);
     let report = check(&snapshot, &scope, &settings);
-    let related = report.unknown.iter().filter(|gap| gap.kind != Kind::Pod.name());
+    let related = report.unknown.iter().filter(|gap| gap.kind != ObjectKind::Pods.name());
     let mut gaps = (snapshot.missing().map(|(kind, why)| (kind.name(), why)))
         .chain(related.map(|gap| (gap.kind, gap.why.as_str())));
     match gaps.find(|(kind, why)| REQUIRED_KINDS.contains(kind) && *why != Snapshot::NOT_SERVED) {

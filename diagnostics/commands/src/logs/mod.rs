@@ -30,8 +30,8 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use service_api::keys;
 use service_client::connect::{self, ClientHooks};
+use service_client::objects::ObjectKind;
 use service_client::terminal::printable;
-use service_findings::explain::Kind;
 use service_history::logs::{Entry, ObjectName, ObjectNames, Selection};
 use service_telemetry::args::{LogFormat, LoggingArgs};
 use service_telemetry::trace;
@@ -359,7 +359,7 @@ fn list_outages(
 async fn confirm(client: &Client, history: &mut History, is_running: bool) -> Option<String> {
     let (namespace, name) = history.service()?;
     let (selector, now) = (format!("{}={name}", keys::SERVICE_NAME), Timestamp::now());
-    let listed = pods::list::<EndpointSlice>(client, Kind::EndpointSlice, Some(namespace), &selector).await;
+    let listed = pods::list::<EndpointSlice>(client, ObjectKind::Slices, Some(namespace), &selector).await;
     let cause = match listed {
         Ok(slices) => return history.confirm(&slices, now, is_running),
         Err(PodLogError::Denied(message)) => message,
@@ -387,7 +387,7 @@ async fn resolve_selector(client: &Client, args: &LogsArgs) -> Result<(String, O
     let namespace = args.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     let selector = args.selector.as_deref().unwrap_or_default();
     let mut names = Vec::new();
-    for kind in [Kind::Service, Kind::Pod] {
+    for kind in [ObjectKind::Services, ObjectKind::Pods] {
         let request = Query::of(kind, Some(&namespace)).selected("labelSelector", selector).metadata();
         let mut sink = |item: Item<'_>| {
             let object: NameOnly = serde_json::from_slice(item.json)?;

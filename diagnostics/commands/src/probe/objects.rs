@@ -6,7 +6,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use service_api::keys::SERVICE_NAME;
-use service_findings::explain::Kind;
+use service_client::objects::ObjectKind;
 use service_findings::probe::Objects;
 
 use super::ProbeError;
@@ -21,16 +21,18 @@ pub(super) async fn load(
     name: &str,
     selector: Option<String>,
 ) -> Result<Option<Objects>, ProbeError> {
-    let Some(service) = read(client, Query::one(&Kind::Service.path(Some(namespace)), name)).await?.pop()
+    let Some(service) =
+        read(client, Query::one(&ObjectKind::Services.path_in(Some(namespace)), name)).await?.pop()
     else {
         return Ok(None);
     };
     let slices = slices(client, namespace, name).await?;
-    let nodes = none_if_forbidden(read(client, Query::list(Kind::Node.path(None))).await)?;
+    let nodes = none_if_forbidden(read(client, Query::list(ObjectKind::Nodes.path())).await)?;
     let mut pods = Vec::new();
     if let (None, Some(selector)) = (&nodes, selector) {
-        let selected =
-            Query::list(Kind::Pod.path(Some(namespace))).selected("labelSelector", &selector).first(MAX_PODS);
+        let selected = Query::list(ObjectKind::Pods.path_in(Some(namespace)))
+            .selected("labelSelector", &selector)
+            .first(MAX_PODS);
         pods = none_if_forbidden(read(client, selected).await)?.unwrap_or_default();
     }
     Ok(Some(Objects { service, slices, nodes, pods }))
@@ -41,7 +43,7 @@ pub(super) async fn slices(
     namespace: &str,
     name: &str,
 ) -> Result<Vec<EndpointSlice>, ProbeError> {
-    let all = Query::list(Kind::EndpointSlice.path(Some(namespace)));
+    let all = Query::list(ObjectKind::Slices.path_in(Some(namespace)));
     read(client, all.selected("labelSelector", &format!("{SERVICE_NAME}={name}"))).await
 }
 
@@ -54,7 +56,7 @@ pub(crate) async fn assigns_user_ids(client: &Client, namespace: &str) -> bool {
 
 /// The message of a pod's latest warning Event, if it can be read.
 pub(super) async fn last_warning(client: &Client, namespace: &str, pod: &str) -> Option<String> {
-    let all = Query::list(Kind::Event.path(Some(namespace)));
+    let all = Query::list(ObjectKind::Events.path_in(Some(namespace)));
     let warnings = all.selected("fieldSelector", &format!("type=Warning,involvedObject.name={pod}"));
     read::<Event>(client, warnings).await.ok()?.pop()?.message
 }

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::{Client, Resource, ResourceExt as _};
 use service_api::crds;
+use service_client::objects::ObjectKind;
 use service_client::terminal::printable;
-use service_findings::explain::{Kind, pools::PoolObjects};
+use service_findings::explain::pools::PoolObjects;
 use service_findings::input::misspelled_custom_kind;
 use service_findings::ranges::Input;
 
@@ -33,9 +34,9 @@ pub(super) fn from_files(paths: &[PathBuf]) -> Result<Input, DumpError> {
 }
 
 pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
-    use Kind::{IpAddress, Node, NodePort, NodePortRange, Service, ServiceCidr, ServicePool};
+    use ObjectKind::{Addresses, Cidrs, NodePortRanges, NodePorts, Nodes, Pools, Services};
     let (mut input, mut listed, progress) = (Input::default(), Vec::new(), Progress::new("objects listed"));
-    let kinds = [Service, ServiceCidr, IpAddress, Node, NodePort, NodePortRange, ServicePool];
+    let kinds = [Services, Cidrs, Addresses, Nodes, NodePorts, NodePortRanges, Pools];
     let count_and_add = |item: Item<'_>| {
         progress.add(1);
         add(&mut input, item)
@@ -46,7 +47,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
             Fetched::Whole => listed.push(kind.name()),
             Fetched::NotFound => {}
             // These kinds are needed only for additional checks.
-            Fetched::Refused(message) if matches!(kind, Node | NodePort) => input.notes.push(message),
+            Fetched::Refused(message) if matches!(kind, Nodes | NodePorts) => input.notes.push(message),
             Fetched::Refused(message) => return Err(ListError::Denied(message)),
         }
     }
@@ -80,8 +81,10 @@ pub(super) async fn services_from_server(
     namespace: Option<&str>,
 ) -> Result<Input, ListError> {
     let mut input = Input::default();
-    match fetch(client, &Query::of(Kind::Service, namespace), &mut |item: Item<'_>| add(&mut input, item))
-        .await?
+    match fetch(client, &Query::of(ObjectKind::Services, namespace), &mut |item: Item<'_>| {
+        add(&mut input, item)
+    })
+    .await?
     {
         Fetched::Whole | Fetched::NotFound => Ok(input),
         Fetched::Refused(message) => Err(ListError::Denied(message)),

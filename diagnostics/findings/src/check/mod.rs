@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_api::labels::Selector;
+use service_client::objects::ObjectKind;
 
 pub use self::ignore::{Ignore, IgnoreError};
 pub use self::outages::OutageCause;
@@ -20,7 +21,7 @@ use crate::explain::finding::Finding;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{API_VERSION, Severity, Unknown};
 use crate::explain::unseen::Unseen;
-use crate::explain::{Kind, Lookup, Settings, Snapshot, diagnose, health, overlaps, service_pools};
+use crate::explain::{Lookup, Settings, Snapshot, diagnose, health, overlaps, service_pools};
 use crate::words::{counted, listed};
 
 /// Which Services to check. The default is all of them.
@@ -392,10 +393,11 @@ impl CheckReport {
 fn input_gaps(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Vec<Unknown> {
     let mut unknown = Vec::new();
     if without_pods > 0 {
-        let denied = snapshot.missing().find(|(kind, _)| *kind == Kind::Pod && snapshot.is_from_server);
+        let denied =
+            snapshot.missing().find(|(kind, _)| *kind == ObjectKind::Pods && snapshot.is_from_server);
         let absent =
             format!("the input has no pods or workload manifests for {}", counted(without_pods, "Service"));
-        unknown.push(Unknown::of_kind(Kind::Pod, denied.map_or(absent.as_str(), |(_, why)| why)));
+        unknown.push(Unknown::of_kind(ObjectKind::Pods, denied.map_or(absent.as_str(), |(_, why)| why)));
     }
     if only_manifests && !snapshot.is_from_server {
         unknown.push(Unknown {
@@ -411,9 +413,9 @@ fn input_gaps(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) ->
     }
     // Most clusters do not have this project's CRDs, and most dumps have no Events. Such optional kinds are therefore reported as missing
     // only if an API server serves them but they could not be read.
-    let is_worth_reporting = |kind: Kind, why: &str| match kind {
-        Kind::Pod => without_pods == 0 && snapshot.is_from_server,
-        Kind::Node | Kind::EndpointSlice | Kind::Endpoints | Kind::ServiceCidr => true,
+    let is_worth_reporting = |kind: ObjectKind, why: &str| match kind {
+        ObjectKind::Pods => without_pods == 0 && snapshot.is_from_server,
+        ObjectKind::Nodes | ObjectKind::Slices | ObjectKind::Endpoints | ObjectKind::Cidrs => true,
         _ => snapshot.is_from_server && why != Snapshot::NOT_SERVED,
     };
     let missing = snapshot.missing().filter(|(kind, why)| is_worth_reporting(*kind, why));

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use service_allocators::admission::Enforcer;
 use service_api::crds::is_exported;
+use service_client::objects::ObjectKind;
 
 use super::{CheckReport, Scope};
 use crate::explain::code::{Code, is_ignored};
@@ -13,7 +14,7 @@ use crate::explain::finding::Finding;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::Severity;
 use crate::explain::reservations::{Reservations, State};
-use crate::explain::{Kind, Lookup, Snapshot};
+use crate::explain::{Lookup, Snapshot};
 use crate::input::{OTHER_SERVICES, WEBHOOK_CONFIGURATIONS};
 use crate::words::{counted, listed};
 
@@ -176,7 +177,7 @@ fn can_count(snapshot: &Snapshot, scope: &Scope) -> bool {
         let knows_services = snapshot.is_from_server || snapshot.has_stored_services();
         scope.is_cluster_wide()
             && knows_services
-            && snapshot.knows(Kind::ServicePool)
+            && snapshot.knows(ObjectKind::Pools)
             && !related.pools.is_incomplete
     }
 }

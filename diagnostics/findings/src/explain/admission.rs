@@ -14,6 +14,7 @@ use service_allocators::{
 };
 use service_api::crds::{Role, ServicePool};
 use service_api::service::{self, spec_of};
+use service_client::objects::ObjectKind;
 
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
@@ -21,7 +22,7 @@ use crate::explain::fix::Fix;
 use crate::explain::pools::has_placeholder;
 use crate::explain::related::Key;
 use crate::explain::snapshot::record_values;
-use crate::explain::{Kind, Snapshot, claims};
+use crate::explain::{Snapshot, claims};
 use crate::server_range::ServerRange;
 use crate::words::listed;
 
@@ -245,7 +246,7 @@ fn decide(
     match admission::admit(&request, choose, random) {
         // The user may not be allowed to list the pools.
         Err(Refusal::PoolRequired(UnmetRequirement::Missing { .. }))
-            if snapshot.is_from_server && !snapshot.knows(Kind::ServicePool) =>
+            if snapshot.is_from_server && !snapshot.knows(ObjectKind::Pools) =>
         {
             let admitted =
                 admission::admit(&Request { enforcer: &Enforcer::Nothing, ..request }, choose, random);

@@ -17,12 +17,12 @@ use service_allocators::pools::{Kind as ValueKind, Level, Policy, PoolUsers, Val
 use service_allocators::{ClusterFamilies, RangeState, ServicePrefix};
 use service_api::crds::servicepool::{Fallback, User};
 use service_api::crds::{Role, ServicePool};
+use service_client::objects::ObjectKind;
 use service_client::terminal::printable;
 
 use super::code::Code;
 use super::finding::Finding;
 use super::fix::Fix;
-use super::kind::Kind;
 use super::origin::Origins;
 use super::related::ObjectId;
 use crate::words::listed;
@@ -73,7 +73,7 @@ fn as_name<S: Serializer>(kind: &ValueKind, serializer: S) -> Result<S::Ok, S::E
 }
 
 impl Usage {
-    fn new(kind: Kind, name: &str, values: ValueKind, counts: &Availability, message: String) -> Self {
+    fn new(kind: ObjectKind, name: &str, values: ValueKind, counts: &Availability, message: String) -> Self {
         Self {
             kind: kind.name(),
             name: name.to_owned(),
@@ -152,7 +152,8 @@ impl EmptySharedRange {
 
     /// The finding, and the default range, on which it is reported.
     fn finding(&self) -> (ObjectId, Finding) {
-        let kind = if self.values == ValueKind::Port { Kind::NodePortRange } else { Kind::ServiceCidr };
+        let kind =
+            if self.values == ValueKind::Port { ObjectKind::NodePortRanges } else { ObjectKind::Cidrs };
         (ObjectId::new(kind.name(), "", "kubernetes"), Code::SharedRangeEmpty.note(&self.message))
     }
 }
@@ -235,7 +236,7 @@ fn name_users<'a>(usage: &mut [Usage], policy: Policy<'_>, services: impl Iterat
         for (value, namespace) in values {
             in_range.add(&usage.name, value.kind(), namespace);
         }
-        let users = if usage.kind == Kind::ServicePool.name() { &in_pools } else { &in_range };
+        let users = if usage.kind == ObjectKind::Pools.name() { &in_pools } else { &in_range };
         usage.largest_users = (users.largest(&usage.name, Some(usage.values), MAX_NAMED_USERS))
             .map(|(namespace, count)| User { namespace: namespace.to_owned(), values: count.cast_signed() })
             .collect();
@@ -284,8 +285,8 @@ fn ranges<'a>(policy: Policy<'a>, cidrs: &'a [ServiceCIDR]) -> Vec<Range<'a>> {
 }
 
 impl Range<'_> {
-    fn kind(&self) -> Kind {
-        if self.values == ValueKind::Port { Kind::NodePortRange } else { Kind::ServiceCidr }
+    fn kind(&self) -> ObjectKind {
+        if self.values == ValueKind::Port { ObjectKind::NodePortRanges } else { ObjectKind::Cidrs }
     }
 
     fn title(&self) -> String {
@@ -330,7 +331,7 @@ fn pool_usage(object: &ServicePool, Policy { pools, ledger, now }: Policy<'_>) -
     let usage = usable.map(|(values, counts)| {
         let causes = pools.other_causes(name, values, now, |value| ledger.contains(value));
         let message = counts.describe(&format!("ServicePool {name}"), values, &causes);
-        let usage = Usage::new(Kind::ServicePool, name, values, &counts, message);
+        let usage = Usage::new(ObjectKind::Pools, name, values, &counts, message);
         Usage { fix: Fix::EnlargePool, ..usage.with_effect(has_alternative, effect) }
     });
     usage.collect()

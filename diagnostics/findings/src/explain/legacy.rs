@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 
 use foldhash::HashSet;
 use service_api::keys::HEADLESS;
+use service_client::objects::ObjectKind;
 use service_client::text::Text;
 use service_endpoints::cache::endpoints::EndpointsObject;
 use service_endpoints::endpoints::plan::{self as endpoints_plan, CAPACITY, Desired};
@@ -16,7 +17,6 @@ use service_endpoints::objects::subsets::Subset;
 use service_endpoints::objects::{Pod, Service, SliceManager};
 
 use super::details::format_port;
-use super::kind::Kind;
 use super::planned::{Planned, pairs};
 use super::report::{EndpointsSummary, SliceState, TruncatedList};
 use super::snapshot::Snapshot;
@@ -72,7 +72,7 @@ pub(super) fn describe(
         None => describe_manual(&mut summary, snapshot, service, cached),
     }
     if let (Some(subsets), Some(planned), true) =
-        (subsets, planned, desired.is_some() && snapshot.knows(Kind::EndpointSlice))
+        (subsets, planned, desired.is_some() && snapshot.knows(ObjectKind::Slices))
     {
         compare_with_slices(&mut summary, service, subsets, planned);
     }
@@ -202,7 +202,7 @@ fn describe_manual(
     // An API server stores only valid addresses. So if an object from a cluster has an invalid address, the real address was redacted.
     let key = (service.namespace.to_string(), service.name.to_string());
     let is_redacted = plan.invalid > 0 && !snapshot.related.manual_endpoints.contains(&key);
-    let slices_known = snapshot.knows(Kind::EndpointSlice);
+    let slices_known = snapshot.knows(ObjectKind::Slices);
     summary.message = if slices_known {
         format!("managed manually and mirrored to {}", counted(mirrors.len(), "slice"))
     } else {

@@ -53,7 +53,6 @@ pub(crate) mod wire;
 pub(crate) use findings::balancers::Balancers;
 pub(crate) use findings::names::words as name_words;
 pub(crate) use findings::{Lookup, absence, health, overlaps, service_pools};
-pub use kind::Kind;
 pub use others::{pod, slice};
 pub use range::range;
 pub use reason::Reason;

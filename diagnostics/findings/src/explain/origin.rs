@@ -12,9 +12,9 @@ use service_allocators::pools::{Band, Origin as Placement, Policy, Pools, Scope,
 use service_allocators::{AllocationTracker, Allocations, NodePortRange, ServicePrefix};
 use service_api::crds::{Role, nodeport};
 use service_api::service::{cluster_ips, ports, spec_of};
+use service_client::objects::ObjectKind;
 
 use super::claims;
-use super::kind::Kind;
 use super::report::{AddressSummary, LedgerSummary, Origin, Parent, PortSummary};
 use super::snapshot::Snapshot;
 use crate::server_range::{ServerRange, Source};
@@ -99,7 +99,7 @@ impl<'a> Origins<'a> {
             (Some((name, prefix)), None) => Location::Outside(format!(
                 "the first or last address of ServiceCIDR {name} ({prefix}), which is never allocated"
             )),
-            (None, _) if !self.snapshot.knows(Kind::ServiceCidr) => {
+            (None, _) if !self.snapshot.knows(ObjectKind::Cidrs) => {
                 Location::Outside("range unknown".to_owned())
             }
             (None, _) => Location::Outside("not in any ServiceCIDR".to_owned()),
@@ -217,7 +217,7 @@ impl<'a> Origins<'a> {
         let parent = &object.spec.parent_ref;
         let key = (parent.namespace.clone().unwrap_or_default(), parent.name.clone());
         Some(LedgerSummary {
-            kind: Kind::IpAddress.name(),
+            kind: ObjectKind::Addresses.name(),
             name: object.metadata.name.clone().unwrap_or_default(),
             holder: Parent {
                 resource: parent.resource.clone(),
@@ -247,7 +247,7 @@ impl<'a> Origins<'a> {
         let parent = &object.spec.parent_ref;
         let key = (parent.namespace.clone(), parent.name.clone());
         Some(LedgerSummary {
-            kind: Kind::NodePort.name(),
+            kind: ObjectKind::NodePorts.name(),
             name: name.clone(),
             holder: Parent {
                 resource: parent.resource.clone(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use service_client::objects::ObjectKind;
 use service_client::text::Labels;
 use service_endpoints::cache::Namespace;
 use service_endpoints::objects::{Endpoint, Pod, Service, Slice, SliceManager};
@@ -10,7 +11,6 @@ use super::code::Code;
 use super::finding::Finding;
 use super::findings::{headless_label, health, nodes};
 use super::fix::Fix;
-use super::kind::Kind;
 use super::near::{self, single_difference};
 use super::planned::{conditions_of, hints_of};
 use super::reason::Reason;
@@ -76,7 +76,7 @@ fn describe_pod(namespace: &str, pod: &Pod, labels: &Labels) -> PodSummary {
 fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[PodInService]) -> Vec<Finding> {
     let has_failed_node = snapshot.node_failure_of(&namespace.into(), pod).is_some();
     let mut findings = Vec::new();
-    if services.is_empty() && snapshot.knows(Kind::Service) {
+    if services.is_empty() && snapshot.knows(ObjectKind::Services) {
         findings.push(Code::NoService.note("No Service selects this pod."));
     }
     for PodInService { service, verdict } in services {
@@ -175,7 +175,7 @@ fn explain_managed_slice(
     let mut findings = Vec::from_iter(nodes::of_slice(snapshot, slice));
     let service = in_namespace.services.get(name.as_str());
     let Some(service) = service else {
-        if snapshot.knows(Kind::Service) {
+        if snapshot.knows(ObjectKind::Services) {
             let message = format!(
                 "Service {name} does not exist. The garbage collector deletes a slice whose owner is gone."
             );

@@ -7,13 +7,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use foldhash::HashSet;
 use service_api::keys;
 use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
+use service_client::objects::ObjectKind;
 use service_client::objects::metadata::rfc3339;
 use service_endpoints::cache::Index;
 use service_endpoints::endpoints::plan::Desired;
 use service_endpoints::objects::{AddressType, Pod, Service, TargetPort, target_ports};
 
 use super::details::PodDetail;
-use super::kind::Kind;
 use super::legacy;
 use super::planned::Placements;
 use super::reason::Reason;
@@ -136,7 +136,7 @@ pub(super) fn brief_verdict(
                 hints: None,
                 pending: None,
             };
-            placements.fill(&mut family_verdict, *family, &pod.name, snapshot.knows(Kind::EndpointSlice));
+            placements.fill(&mut family_verdict, *family, &pod.name, snapshot.knows(ObjectKind::Slices));
             family_verdict
         })
         .collect();

@@ -2,11 +2,11 @@
 
 use service_api::keys;
 use service_api::labels::Selector;
+use service_client::objects::ObjectKind;
 use service_endpoints::objects::{Hinting, Service, Slice, SliceManager};
 
 use super::code::is_ignored;
 use super::findings::Lookup;
-use super::kind::Kind;
 use super::planned::{Placements, Planned};
 use super::related::{Key, ObjectId};
 use super::report::{
@@ -95,7 +95,7 @@ fn explain_service(lookup: &Lookup<'_>, key: &Key, settings: &Settings) -> Optio
     let is_listed = explanation.unknown.iter().any(|unknown| unknown.kind == "Pod");
     if service.selects_pods() && !snapshot.knows_pods_of(service) && !is_listed {
         let why = "the input has no pods or workload manifests for this Service";
-        explanation.unknown.push(Unknown::of_kind(Kind::Pod, why));
+        explanation.unknown.push(Unknown::of_kind(ObjectKind::Pods, why));
     }
     if explanation.findings.first().is_none_or(|finding| finding.severity != Severity::Problem) {
         let mut unseen = Unseen::default();
@@ -118,7 +118,7 @@ pub(crate) fn diagnose(
     let service = snapshot.index.service(&key.0, &key.1)?;
     let object = snapshot.services.get(key)?;
     let planned = plan(snapshot, service, settings);
-    let slices_known = snapshot.knows(Kind::EndpointSlice);
+    let slices_known = snapshot.knows(ObjectKind::Slices);
     let desired = legacy::desired(snapshot, service);
     let selected = legacy::pods_by_name(snapshot, service);
     let pods = if with_placements {
@@ -143,7 +143,7 @@ pub(crate) fn diagnose(
         } else {
             Vec::new()
         },
-        endpoints: snapshot.knows(Kind::Endpoints).then(|| {
+        endpoints: snapshot.knows(ObjectKind::Endpoints).then(|| {
             legacy::describe(snapshot, service, desired.as_ref(), with_placements.then_some(&planned))
         }),
         traffic_policies: policies::describe(
@@ -193,7 +193,7 @@ fn describe_service(service: &Service, object: &k8s_openapi::api::core::v1::Serv
 }
 
 fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: usize) -> Vec<SliceSummary> {
-    if !snapshot.knows(Kind::EndpointSlice) {
+    if !snapshot.knows(ObjectKind::Slices) {
         return Vec::new();
     }
     let mut summary: Vec<SliceSummary> = planned

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use service_client::objects::ObjectKind;
+
+use super::kind::without;
 use super::report::{ServiceExplanation, Unknown};
 use super::snapshot::Snapshot;
 use crate::words::listed;
@@ -98,8 +101,8 @@ impl Cause {
 }
 
 impl Unknown {
-    pub(crate) fn of_kind(kind: super::kind::Kind, why: &str) -> Self {
-        Self { kind: kind.name(), why: why.to_owned(), means: kind.without() }
+    pub(crate) fn of_kind(kind: ObjectKind, why: &str) -> Self {
+        Self { kind: kind.name(), why: why.to_owned(), means: without(kind) }
     }
 
     /// Whether this entry suggests something for the user to test next, such as a firewall. Other entries describe gaps in the input.

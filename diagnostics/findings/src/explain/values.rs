@@ -14,9 +14,9 @@ use service_allocators::pools::Value;
 use service_allocators::ranges::{self, Objects, ReportOptions};
 use service_allocators::{NodePortRange, ServiceKey, ServicePrefix};
 use service_api::service::{ports, spec_of};
+use service_client::objects::ObjectKind;
 
 use super::findings::balancers::Balancers;
-use super::kind::Kind;
 use super::origin::Origins;
 use super::report::others::{
     AddressExplanation, AllocationState, CidrExplanation, CidrPart, NodePortExplanation, PORT_RANGE,
@@ -59,13 +59,13 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     let pods = snapshot.pods_with(ip);
     let (state, message, how_to_free) = address_state(snapshot, &origin, &holders);
     let usable = origin.band.is_some();
-    let why = if snapshot.knows(Kind::ServiceCidr) {
+    let why = if snapshot.knows(ObjectKind::Cidrs) {
         origins.policy().why_unavailable(Value::Address(ip))
     } else {
         origins.pools.why_withheld(Value::Address(ip), snapshot.now)
     };
     let mut unknown = unknown(snapshot, "", &ip.to_string());
-    let is_unused = state == AllocationState::Free && pods.is_empty() && snapshot.knows(Kind::Service);
+    let is_unused = state == AllocationState::Free && pods.is_empty() && snapshot.knows(ObjectKind::Services);
     let mut verdict = match state {
         AllocationState::Free if !pods.is_empty() => (
             AllocationState::Pod,
@@ -80,16 +80,18 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             let advice = "A backend has this address, so do not use it for a Service.";
             (AllocationState::Unavailable, format!("an endpoint in {}", listed(listings)), advice.to_owned())
         }
-        AllocationState::Free if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
+        AllocationState::Free if !snapshot.knows(ObjectKind::Services) => {
+            inconclusive(snapshot, ObjectKind::Services)
+        }
         AllocationState::Free if !usable && let Some(description) = other_use(snapshot, ip) => {
-            unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
+            unknown.retain(|gap| gap.kind != ObjectKind::Cidrs.name());
             (AllocationState::Unavailable, description, "It is not for use as a cluster IP.".to_owned())
         }
         AllocationState::Free if let Some(why) = &why => {
             unavailable(why, &origin, "Choose another address. `ranges` lists the ServiceCIDRs.")
         }
-        AllocationState::Free if !snapshot.knows(Kind::ServiceCidr) => {
-            inconclusive(snapshot, Kind::ServiceCidr)
+        AllocationState::Free if !snapshot.knows(ObjectKind::Cidrs) => {
+            inconclusive(snapshot, ObjectKind::Cidrs)
         }
         AllocationState::Free => (
             state,
@@ -104,7 +106,7 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     {
         origin = Origin { message, ..Origin::default() };
         verdict = pool_verdict;
-        unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
+        unknown.retain(|gap| gap.kind != ObjectKind::Cidrs.name());
     }
     let (state, message, how_to_free) = verdict;
     let with_role = |role: &str, services: Vec<String>| {
@@ -221,10 +223,13 @@ fn load_balancer_pool_verdict(
 
 /// The verdict for an address or port that seems unused, when the input lacks the objects of `kind` that would confirm its state. See
 /// [`AllocationState::is_certain`].
-fn inconclusive(snapshot: &Snapshot, kind: Kind) -> (AllocationState, String, String) {
+fn inconclusive(snapshot: &Snapshot, kind: ObjectKind) -> (AllocationState, String, String) {
     let cause = if snapshot.is_from_server { "could not list" } else { "the input has no" };
-    let caveat =
-        if kind == Kind::Service { "" } else { "; no Service uses this address, but it may be out of range" };
+    let caveat = if kind == ObjectKind::Services {
+        ""
+    } else {
+        "; no Service uses this address, but it may be out of range"
+    };
     (AllocationState::Free, format!("{cause} {}s{caveat}", kind.name()), String::new())
 }
 
@@ -266,7 +271,7 @@ fn allocation_state(
             format!("If {} no longer needs it, delete {object} {}.", record.holder, record.name),
         ),
         ([], None) => (AllocationState::Free, format!("not used by any Service{place}"), String::new()),
-        ([], Some(record)) if !snapshot.knows(Kind::Service) => (
+        ([], Some(record)) if !snapshot.knows(ObjectKind::Services) => (
             AllocationState::Held,
             format!("allocated to {} according to {object} {}", record.holder, record.name),
             advice_for(&record.holder.service().unwrap_or_else(|| record.holder.to_string())),
@@ -327,7 +332,9 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         users.map(|((namespace, name), service)| (format!("{namespace}/{name}"), service)).collect();
     let (state, message, how_to_free) = port_state(snapshot, &origin, &holders, port);
     let (state, message, how_to_free) = match (state, why) {
-        (AllocationState::Free, _) if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
+        (AllocationState::Free, _) if !snapshot.knows(ObjectKind::Services) => {
+            inconclusive(snapshot, ObjectKind::Services)
+        }
         (AllocationState::Free, None | Some(Unavailable::OutOfRange)) if range_unknown => {
             let why = "the API does not publish the range".to_owned();
             unknown.push(Unknown {
@@ -456,7 +463,9 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
         services: snapshot.services.values().cloned().collect(),
         cidrs: snapshot.cidrs.clone(),
         nodes: snapshot.node_objects(),
-        addresses: snapshot.knows(Kind::IpAddress).then(|| snapshot.addresses.values().cloned().collect()),
+        addresses: snapshot
+            .knows(ObjectKind::Addresses)
+            .then(|| snapshot.addresses.values().cloned().collect()),
         ..Objects::default()
     };
     let report = ranges::report(&objects, &ReportOptions { shown: MAX_NAMED, ..ReportOptions::default() });
@@ -476,7 +485,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
             .take(MAX_NAMED)
             .collect(),
     };
-    let usage_known = snapshot.knows(Kind::Service) || snapshot.knows(Kind::IpAddress);
+    let usage_known = snapshot.knows(ObjectKind::Services) || snapshot.knows(ObjectKind::Addresses);
     let ready = plan::usable(&this_range.prefixes);
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
     let deletion_blocker =
@@ -539,7 +548,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<Cidr
 /// Describes the shortages of a ready ServiceCIDR, and how to fix that.
 fn availability(snapshot: &Snapshot, name: &str) -> String {
     let shortages = Origins::new(snapshot).shortages().into_iter();
-    let own = shortages.filter(|(id, _)| id.kind == Kind::ServiceCidr.name() && id.key.1 == name);
+    let own = shortages.filter(|(id, _)| id.kind == ObjectKind::Cidrs.name() && id.key.1 == name);
     let full: Vec<_> = own.map(|(_, finding)| finding).collect();
     let Some(first) = full.first() else { return "Ready for allocation.".to_owned() };
     let sentences = full.iter().map(|finding| finding.message.as_str()).chain(first.fix);

@@ -24,6 +24,7 @@ use service_allocators::NodePortRange;
 use service_allocators::pools::required_pool;
 use service_api::errors::aggregate;
 use service_api::service::spec_of;
+use service_client::objects::ObjectKind;
 use service_client::objects::partial;
 
 use self::apply::Manifests;
@@ -34,9 +35,10 @@ use crate::explain::admission;
 use crate::explain::code::{Code, IGNORE_ANNOTATION};
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
+use crate::explain::kind::kind_named;
 use crate::explain::pools::PoolObjects;
 use crate::explain::related::{ObjectId, Source};
-use crate::explain::{Kind, Snapshot, Subject};
+use crate::explain::{Snapshot, Subject};
 
 /// For [`Input::mark_related_missing`]: the Services outside the namespaces of the manifests.
 pub const OTHER_SERVICES: &str = "Services of other namespaces";
@@ -105,7 +107,7 @@ pub struct Input {
     assumes_namespace: bool,
     set: Set,
     replicas: usize,
-    manifest_kinds: BTreeSet<Kind>,
+    manifest_kinds: BTreeSet<ObjectKind>,
     /// Whether a ServicePool that only reserves is applied to a cluster.
     has_reserving_pool: bool,
 }
@@ -136,7 +138,7 @@ impl Input {
 
     /// Whether a manifest of this kind was added.
     #[must_use]
-    pub fn has_manifest(&self, kind: Kind) -> bool {
+    pub fn has_manifest(&self, kind: ObjectKind) -> bool {
         self.manifest_kinds.contains(&kind)
     }
 
@@ -258,7 +260,7 @@ impl Input {
         self.snapshot.settle();
         self.snapshot.now = now;
         let subject = self.snapshot.subject();
-        if !self.snapshot.knows(Kind::Pod) && (subject.is_of_services() || *subject == Subject::All) {
+        if !self.snapshot.knows(ObjectKind::Pods) && (subject.is_of_services() || *subject == Subject::All) {
             let mut workloads = self.stored_workloads;
             workloads.retain(|id, _| {
                 !self.manifests.workloads.contains_key(id) && !self.changes.workloads.contains_key(id)
@@ -287,7 +289,7 @@ impl Input {
         if custom::is_checked(object.group, object.kind) && self.report_rejected_custom_resource(object)? {
             return Ok(());
         }
-        let Some(kind) = Kind::named(object.group, object.kind) else {
+        let Some(kind) = kind_named(object.group, object.kind) else {
             return self.read_related(object, is_change);
         };
         if matches!(object.kind, "Node" | "ServicePool" | "NodePortRange" | "ServiceCIDR")
@@ -295,13 +297,16 @@ impl Input {
         {
             self.report_replaced(object, &strict::parse(object.json)?, is_change);
         }
-        if matches!(kind, Kind::ServiceCidr | Kind::NodePortRange) {
+        if matches!(kind, ObjectKind::Cidrs | ObjectKind::NodePortRanges) {
             // Findings are reported on these objects, so their location and their ignore annotation must be recorded.
             self.record_source(object, &strict::parse(object.json)?);
         }
-        let namespaced = matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice);
+        let namespaced = matches!(
+            kind,
+            ObjectKind::Services | ObjectKind::Pods | ObjectKind::Endpoints | ObjectKind::Slices
+        );
         let is_arriving_pool =
-            kind == Kind::ServicePool && self.snapshot.is_from_server && !object.file.is_empty();
+            kind == ObjectKind::Pools && self.snapshot.is_from_server && !object.file.is_empty();
         if (is_change && !namespaced) || is_arriving_pool {
             let mut alone = Snapshot::new(Subject::All);
             alone.add(kind, object.json)?;
@@ -319,7 +324,7 @@ impl Input {
         let server_metadata: ServerMetadata = partial::metadata(object.json)?;
         let specifies_namespace = server_metadata.namespace.is_some_and(|namespace| !namespace.is_empty());
         if !is_change && specifies_namespace && server_metadata.uid.is_some_and(|uid| !uid.is_empty()) {
-            if kind == Kind::Service {
+            if kind == ObjectKind::Services {
                 let value = strict::parse(object.json)?;
                 self.record_source(object, &value);
                 self.report_replaced(object, &value, is_change);
@@ -334,33 +339,33 @@ impl Input {
         }
         let mut value = strict::parse(object.json)?;
         let id = self.record_source(object, &value);
-        if kind == Kind::Service && value["spec"]["selector"]["matchLabels"].is_object() {
+        if kind == ObjectKind::Services && value["spec"]["selector"]["matchLabels"].is_object() {
             return Err(Error::custom(
                 "spec.selector.matchLabels: a Service has no matchLabels; put the labels directly under spec.selector",
             ));
         }
-        if kind == Kind::Service && strict::is_foreign_service(&value) {
+        if kind == ObjectKind::Services && strict::is_foreign_service(&value) {
             return Err(Error::custom(
                 "it has no apiVersion, and its spec has no field of a Kubernetes Service",
             ));
         }
         // Objects in a dump that was edited or written by hand may have no UID, so stored objects are also recognized by other fields.
         let is_stored = match kind {
-            Kind::Pod => value["status"].as_object().is_some_and(|status| !status.is_empty()),
-            Kind::Service => {
+            ObjectKind::Pods => value["status"].as_object().is_some_and(|status| !status.is_empty()),
+            ObjectKind::Services => {
                 value["spec"]["clusterIP"].is_string()
                     && (server_metadata.resource_version.is_some() || value["status"].is_object())
             }
             _ => server_metadata.resource_version.is_some(),
         };
-        if (is_stored || kind != Kind::Pod)
+        if (is_stored || kind != ObjectKind::Pods)
             && let Some(fields) = value.as_object_mut()
             && let Some(metadata) =
                 fields.entry("metadata").or_insert_with(|| serde_json::json!({})).as_object_mut()
         {
             metadata.insert("namespace".to_owned(), id.key.0.as_str().into());
         }
-        let read = if is_stored && (!is_change || kind == Kind::Pod) {
+        let read = if is_stored && (!is_change || kind == ObjectKind::Pods) {
             self.read_stored(kind, &value, is_change)
         } else {
             self.read_manifest(kind, object, id, &value, is_change)
@@ -401,7 +406,7 @@ impl Input {
         Ok(())
     }
 
-    fn read_stored(&mut self, kind: Kind, value: &Value, is_change: bool) -> Result<(), Error> {
+    fn read_stored(&mut self, kind: ObjectKind, value: &Value, is_change: bool) -> Result<(), Error> {
         let json = serde_json::to_vec(value)?;
         if !is_change {
             return self.snapshot.add(kind, &json);
@@ -413,7 +418,7 @@ impl Input {
 
     fn read_manifest(
         &mut self,
-        kind: Kind,
+        kind: ObjectKind,
         object: Object<'_>,
         id: ObjectId,
         value: &Value,
@@ -422,8 +427,8 @@ impl Input {
         let json = serde_json::to_vec(value)?;
         self.manifest_kinds.insert(kind);
         let (round_tripped, errors) = match kind {
-            Kind::Pod => return self.read_workload(object, id, value, is_change),
-            Kind::Service => {
+            ObjectKind::Pods => return self.read_workload(object, id, value, is_change),
+            ObjectKind::Services => {
                 let service: Service = service_client::objects::stored::from_slice(&json)?;
                 self.report_unknown_fields(
                     object,
@@ -438,7 +443,7 @@ impl Input {
                 self.batch(is_change).services.push((id.key, service));
                 return Ok(());
             }
-            Kind::Endpoints => {
+            ObjectKind::Endpoints => {
                 let mut endpoints: Endpoints = serde_json::from_slice(&json)?;
                 let round_tripped = serde_json::to_value(&endpoints)?;
                 service_api::endpoints::default(&mut endpoints);

@@ -14,10 +14,10 @@ mod values;
 use serde::Serialize;
 use service_allocators::NodePortRange;
 use service_allocators::ranges::ReportOptions;
+use service_client::objects::ObjectKind;
 
 use crate::explain::Balancers;
 use crate::explain::capacity::EmptySharedRange;
-use crate::explain::kind::Kind;
 use crate::explain::origin::Origins;
 use crate::explain::{Snapshot, Subject};
 use crate::ranges::Input;
@@ -56,7 +56,7 @@ impl Overview {
         let installation = pools::Installation { is_range_assumed, webhook_problem };
 
         let mut snapshot = Snapshot::of_server(Subject::All);
-        for kind in [Kind::Service, Kind::ServiceCidr] {
+        for kind in [ObjectKind::Services, ObjectKind::Cidrs] {
             snapshot.mark_known(kind);
         }
         (snapshot.cidrs, snapshot.port_ranges, snapshot.pools) =

@@ -122,7 +122,7 @@ impl Cluster {
                 .add(Object::new(group, object["kind"].as_str().unwrap(), object.to_string().as_bytes()))
                 .unwrap();
         }
-        input.snapshot().mark_known(crate::explain::Kind::Pod);
+        input.snapshot().mark_known(service_client::objects::ObjectKind::Pods);
         report(&input.finish(0), &Settings::default(), &plan, results)
     }
 }

@@ -20,6 +20,7 @@ mod tests;
 pub use edit::{Edit, EditError, ServiceEdit};
 pub use report::Simulation;
 use service_api::labels::Selector;
+use service_client::objects::ObjectKind;
 use service_client::objects::{MetaWire, partial};
 
 use self::pods::Scheduler;
@@ -27,7 +28,7 @@ use self::report::{Step, Totals};
 use self::world::World;
 use crate::check::{CheckReport, Scope, check};
 use crate::explain::code::Code;
-use crate::explain::kind::Kind;
+use crate::explain::kind::{kind_named, without};
 use crate::explain::related::ObjectId;
 use crate::explain::report::{API_VERSION, Unknown};
 use crate::explain::{Settings, Snapshot};
@@ -83,7 +84,7 @@ impl Simulator {
     /// As [`Input::add`].
     pub fn add(&mut self, object: Object<'_>) -> Result<(), serde_json::Error> {
         self.input.add(object)?;
-        if !self.edits.is_empty() && Kind::named(object.group, object.kind) == Some(Kind::Pod) {
+        if !self.edits.is_empty() && kind_named(object.group, object.kind) == Some(ObjectKind::Pods) {
             let pod: MetaWire = partial::metadata(object.json).unwrap_or_default();
             if let Some(owner) = pod.owner_references.iter().find(|owner| owner.controller == Some(true)) {
                 let namespace = if pod.namespace.is_empty() { &self.input.namespace } else { &pod.namespace };
@@ -99,7 +100,7 @@ impl Simulator {
     pub fn has_services(&self) -> bool {
         let input = &self.input;
         let mut findings = input.snapshot.related.findings.values().flatten();
-        input.snapshot.knows(Kind::Service)
+        input.snapshot.knows(ObjectKind::Services)
             || !input.manifests.services.is_empty()
             || !input.changes.is_empty()
             || findings.any(|(finding, _)| finding.reason != Code::DuplicateObject.name())
@@ -127,7 +128,7 @@ impl Simulator {
     fn simulate<'a>(self, filter: &ServiceFilter, on_planned: &'a dyn Fn()) -> (Simulation, World<'a>) {
         let Self { input, edits, scheduler, max_endpoints_per_slice: max_per_slice } = self;
         let Input { mut snapshot, mut manifests, changes, stored_workloads, .. } = input;
-        if !snapshot.knows(Kind::Pod) {
+        if !snapshot.knows(ObjectKind::Pods) {
             for (id, workload) in stored_workloads {
                 manifests.workloads.entry(id).or_insert(workload);
             }
@@ -157,16 +158,16 @@ impl Simulator {
 }
 
 fn input_gaps(snapshot: &Snapshot, simulates_pods: bool) -> Vec<Unknown> {
-    let kinds = [Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Node].into_iter();
+    let kinds = [ObjectKind::Pods, ObjectKind::Slices, ObjectKind::Endpoints, ObjectKind::Nodes].into_iter();
     kinds
         .filter(|kind| !snapshot.knows(*kind))
-        .filter(|kind| !simulates_pods || !matches!(kind, Kind::Pod | Kind::Node))
+        .filter(|kind| !simulates_pods || !matches!(kind, ObjectKind::Pods | ObjectKind::Nodes))
         .map(|kind| Unknown {
             kind: kind.name(),
             why: format!("the input has no {}", kind.resource()),
             means: match kind {
-                Kind::EndpointSlice | Kind::Endpoints => "all objects of this kind are shown as created",
-                _ => kind.without(),
+                ObjectKind::Slices | ObjectKind::Endpoints => "all objects of this kind are shown as created",
+                _ => without(kind),
             },
         })
         .chain(snapshot.other_unknowns())

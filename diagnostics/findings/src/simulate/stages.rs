@@ -5,11 +5,12 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use service_api::keys;
 use service_client::objects::NodeWire;
+use service_client::objects::ObjectKind;
 use service_client::text::Text;
 
 use super::edit::{Edit, ServiceEdit};
 use super::world::World;
-use crate::explain::{Kind, Snapshot};
+use crate::explain::Snapshot;
 use crate::input::apply::Manifests;
 use crate::input::strict::{drop_nulls, unknown_fields};
 use crate::input::workload::node;
@@ -59,7 +60,7 @@ pub(super) fn run(edit: &Edit, world: &mut World<'_>) -> Result<(), String> {
         Edit::Cidr { name, cidrs } => {
             let cidrs: Vec<String> = cidrs.iter().map(ToString::to_string).collect();
             let object = json!({"metadata": {"name": name}, "spec": {"cidrs": cidrs}});
-            manifests.objects.push((Kind::ServiceCidr, object.to_string().into_bytes()));
+            manifests.objects.push((ObjectKind::Cidrs, object.to_string().into_bytes()));
             format!("ServiceCIDR {name} is {}", cidrs.join(","))
         }
         Edit::Service { namespace, name, change } => {
@@ -80,7 +81,7 @@ fn add_nodes(snapshot: &mut Snapshot, zone: &str, count: usize) -> serde_json::R
     let names = (0..nodes.len() + count).map(|number| Text::from(format!("{zone}-{number}")));
     let names: Vec<Text> = names.filter(|name| !nodes.contains_key(name)).take(count).collect();
     for name in &names {
-        snapshot.add(Kind::Node, node(name, zone, cpu).to_string().as_bytes())?;
+        snapshot.add(ObjectKind::Nodes, node(name, zone, cpu).to_string().as_bytes())?;
     }
     Ok(names)
 }

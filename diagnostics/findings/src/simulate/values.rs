@@ -2,16 +2,17 @@
 
 use service_allocators::pools::Value;
 use service_allocators::ranges::{ListDisplay, Objects, ReportOptions, report};
+use service_client::objects::ObjectKind;
 
 use super::report::Write;
+use crate::explain::Snapshot;
 use crate::explain::related::Key;
-use crate::explain::{Kind, Snapshot};
 
 /// Returns the write that allocates a cluster IP or a node port to a Service.
 pub(super) fn allocation(snapshot: &Snapshot, (namespace, name): &Key, value: Value) -> Write {
     let (kind, noun) = match value {
-        Value::Address(_) => (Kind::IpAddress, "cluster IP"),
-        Value::Port(_) => (Kind::NodePort, "node port"),
+        Value::Address(_) => (ObjectKind::Addresses, "cluster IP"),
+        Value::Port(_) => (ObjectKind::NodePorts, "node port"),
     };
     let origin = if snapshot.related.example_values.contains(&value) { "example" } else { "requested" };
     Write {

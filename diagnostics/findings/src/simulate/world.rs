@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use service_client::api::{Verb, Write as Request};
+use service_client::objects::ObjectKind;
 use service_client::objects::SliceWire;
 use service_client::protobuf::ContentType;
 use service_client::text::{Text, Uid};
@@ -19,7 +20,6 @@ use super::pods::Scheduler;
 use super::report::{Step, Write};
 use super::{lines, values};
 use crate::explain::Snapshot;
-use crate::explain::kind::Kind;
 use crate::explain::planned::{Pair, Planned, pairs};
 use crate::input::apply::{Applied, Manifests};
 
@@ -47,7 +47,7 @@ impl World<'_> {
 
     /// Applies manifests to the current objects, and records the controllers' writes as a step.
     pub(super) fn step(&mut self, name: &str, manifests: Manifests) {
-        if manifests.objects.iter().any(|(kind, _)| *kind == Kind::ServiceCidr) {
+        if manifests.objects.iter().any(|(kind, _)| *kind == ObjectKind::Cidrs) {
             // The stored conditions describe the previous ranges, and would hide a finding.
             for status in self.snapshot.pools.iter_mut().filter_map(|pool| pool.status.as_mut()) {
                 status.conditions.clear();
@@ -135,7 +135,7 @@ impl World<'_> {
             };
             out.push(Write {
                 verb: verb(sent.verb),
-                kind: Kind::EndpointSlice.name(),
+                kind: ObjectKind::Slices.name(),
                 namespace: namespace.to_string(),
                 name,
                 service: format!("{namespace}/{service}"),
@@ -205,7 +205,7 @@ impl World<'_> {
 fn endpoints_write(namespace: &Text, name: &Text, sent: &Request, message: String) -> Write {
     Write {
         verb: verb(sent.verb),
-        kind: Kind::Endpoints.name(),
+        kind: ObjectKind::Endpoints.name(),
         namespace: namespace.to_string(),
         name: name.to_string(),
         service: format!("{namespace}/{name}"),

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use kube::Client;
+use service_client::objects::ObjectKind;
 use service_commands::input::{self, FetchError, Fetched, Query, Summary};
-use service_findings::explain::Kind;
 use service_proxy::dump::Objects;
 
 /// Why the objects cannot be loaded.
@@ -27,15 +27,15 @@ pub(crate) enum InputError {
 /// Lists the objects, in pages.
 pub(super) async fn fetch(client: Client) -> Result<Objects, InputError> {
     let mut objects = Objects::default();
-    let kinds = [Kind::Service, Kind::EndpointSlice, Kind::Node, Kind::ServiceCidr];
+    let kinds = [ObjectKind::Services, ObjectKind::Slices, ObjectKind::Nodes, ObjectKind::Cidrs];
     let queries = kinds.map(|kind| Query::of(kind, None));
     let outcomes =
         input::fetch_all(&client, &queries, |item| objects.add(item.group, item.kind, item.json)).await;
     for (kind, fetched) in kinds.into_iter().zip(outcomes) {
         match fetched? {
             // A server before 1.33 has no ServiceCIDRs.
-            Fetched::NotFound if kind != Kind::ServiceCidr => {
-                return Err(InputError::NotServed(kind.path(None)));
+            Fetched::NotFound if kind != ObjectKind::Cidrs => {
+                return Err(InputError::NotServed(kind.path()));
             }
             Fetched::Whole | Fetched::NotFound => {}
             Fetched::Refused(message) => return Err(InputError::Forbidden(message)),

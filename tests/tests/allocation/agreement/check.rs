@@ -3,8 +3,9 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use service_allocators::admission::Enforcer;
+use service_client::objects::ObjectKind;
 use service_findings::check::{Scope, check};
-use service_findings::explain::{self, Kind, Settings, Snapshot, Subject, range::USAGE_KINDS};
+use service_findings::explain::{self, Settings, Snapshot, Subject, range::USAGE_KINDS};
 use service_findings::input::{Input, Object};
 
 use super::outcome::Response;
@@ -22,7 +23,7 @@ pub(super) fn input(objects: &[Value], ports: &str) -> Input {
     for object in objects {
         with_object(object, |object| input.add(object));
     }
-    for kind in USAGE_KINDS.into_iter().chain([Kind::Pod]) {
+    for kind in USAGE_KINDS.into_iter().chain([ObjectKind::Pods]) {
         input.snapshot().mark_known(kind);
     }
     input.set_node_port_range(Some(ports.parse().unwrap()));

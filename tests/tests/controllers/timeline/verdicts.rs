@@ -11,9 +11,10 @@ use rand::{RngExt as _, SeedableRng as _};
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_api::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
+use service_client::objects::ObjectKind;
 use service_controller::report::format::SLICES_CHANGED;
 use service_findings::explain::report::Severity;
-use service_findings::explain::{self, Kind, Settings, Subject};
+use service_findings::explain::{self, Settings, Subject};
 use service_history::timeline::{Millis, Outage, Timeline};
 use service_tests::eventually::eventually;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
@@ -346,10 +347,10 @@ impl World {
         });
         snapshot.index.options.keep_during_node_disruption = self.keeps_endpoints;
         let objects = [
-            (Kind::Service, vec![&self.service]),
-            (Kind::Pod, self.pods.values().collect()),
-            (Kind::EndpointSlice, slices.iter().collect()),
-            (Kind::Endpoints, vec![&self.endpoints]),
+            (ObjectKind::Services, vec![&self.service]),
+            (ObjectKind::Pods, self.pods.values().collect()),
+            (ObjectKind::Slices, slices.iter().collect()),
+            (ObjectKind::Endpoints, vec![&self.endpoints]),
         ];
         for (kind, objects) in objects {
             snapshot.mark_known(kind);

@@ -449,7 +449,8 @@ fn slice_row(slice: &SliceSummary) -> Row {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use service_findings::explain::{self, Kind, Settings, Snapshot, Subject};
+    use service_client::objects::ObjectKind;
+    use service_findings::explain::{self, Settings, Snapshot, Subject};
 
     use super::*;
 
@@ -482,19 +483,19 @@ mod tests {
         let mut snapshot = Snapshot::new(subject);
         let objects = [
             (
-                Kind::Service,
+                ObjectKind::Services,
                 json!({"metadata": {"name": "web", "namespace": "demo"}, "spec": {"type": "ClusterIP", "ipFamilies": ["IPv4"],
                     "clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"], "selector": {"app": "web", "tier": "x"}, "ports": [{"port": 80}]}}),
             ),
             (
-                Kind::Pod,
+                ObjectKind::Pods,
                 json!({"metadata": {"name": "p", "namespace": "demo", "labels": {"app": "web", "tier": "y"}}}),
             ),
         ];
         for (kind, object) in objects {
             snapshot.add(kind, &serde_json::to_vec(&object).unwrap()).unwrap();
         }
-        snapshot.mark_known(Kind::Node);
+        snapshot.mark_known(ObjectKind::Nodes);
         let found = explain::service(&snapshot, "demo", "web", &Settings::default()).unwrap();
         let expected = "\
 Service demo/web: ClusterIP, IPv4, selector app=web,tier=x

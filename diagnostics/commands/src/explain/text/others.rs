@@ -3,7 +3,7 @@
 //! In an explanation, the field `holding` is the allocation state of an address or port. The field `frees` is advice on how to free or
 //! request that address or port, or on how to delete a ServiceCIDR.
 
-use service_findings::explain::Kind;
+use service_client::objects::ObjectKind;
 use service_findings::explain::range::RangeExplanation;
 use service_findings::explain::report::Unknown;
 use service_findings::explain::report::others::{
@@ -179,7 +179,7 @@ pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, max_ro
 
 /// Formats the explanation of a NodePortRange or a ServicePool.
 pub(in super::super) fn range(
-    kind: Kind,
+    kind: ObjectKind,
     explanation: &RangeExplanation,
     paint: Paint,
     max_rows: usize,

@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
 use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
 use kube::{Client, ResourceExt as _};
-use service_findings::explain::Kind;
+use service_client::objects::ObjectKind;
 
 use super::{PodLogError, list, read};
 use crate::components::{
@@ -71,7 +71,7 @@ pub(super) async fn find_in(client: &Client, namespace: &str) -> Result<BTreeSet
     for component in COMPONENTS {
         for selector in component.selectors {
             lists.push(async move {
-                let pods: Vec<Pod> = list(client, Kind::Pod, Some(namespace), selector).await?;
+                let pods: Vec<Pod> = list(client, ObjectKind::Pods, Some(namespace), selector).await?;
                 Ok::<Vec<_>, PodLogError>(
                     pods.iter().flat_map(|pod| runs(pod, component.container)).collect(),
                 )

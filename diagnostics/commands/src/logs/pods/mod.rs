@@ -25,8 +25,8 @@ use kube::{Api, Client, api::LogParams};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use service_client::error::{single_line, with_causes};
+use service_client::objects::ObjectKind;
 use service_client::objects::stored;
-use service_findings::explain::Kind;
 use tokio::{
     runtime::Handle,
     sync::mpsc,
@@ -144,11 +144,11 @@ pub(super) async fn open(client: &Client, follows: bool) -> Result<Vec<Source>, 
 /// Lists the objects that match a label selector.
 pub(super) async fn list<T: DeserializeOwned>(
     client: &Client,
-    kind: Kind,
+    kind: ObjectKind,
     namespace: Option<&str>,
     selector: &str,
 ) -> Result<Vec<T>, PodLogError> {
-    read(client, &Query::list(kind.path(namespace)).selected("labelSelector", selector)).await
+    read(client, &Query::list(kind.path_in(namespace)).selected("labelSelector", selector)).await
 }
 
 async fn read<T: DeserializeOwned>(client: &Client, query: &Query) -> Result<Vec<T>, PodLogError> {

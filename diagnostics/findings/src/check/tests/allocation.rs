@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use rstest::rstest;
+use service_client::objects::ObjectKind;
 
 use super::codes::edited;
 use super::{
@@ -10,7 +11,7 @@ use super::{
 };
 use crate::check::Diagnostic;
 use crate::explain::report::others::AllocationState;
-use crate::explain::{self, Kind, Settings, Subject, range};
+use crate::explain::{self, Settings, Subject, range};
 
 // A string of the form `from => to` is a text replacement, which `edited` applies to the test objects.
 const NO_CLUSTER_IP: &str = "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9],  => ";
@@ -161,7 +162,7 @@ fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case]
 
     let (snapshot, settings) = (input(Subject::All, &objects, "").finish(0), Settings::default());
     let mut explained = explain::cidr(&snapshot, "kubernetes", &settings).unwrap().message;
-    for (kind, name) in [(Kind::NodePortRange, "kubernetes"), (Kind::ServicePool, "gold")] {
+    for (kind, name) in [(ObjectKind::NodePortRanges, "kubernetes"), (ObjectKind::Pools, "gold")] {
         for found in
             range::range(&snapshot, kind, name, &settings).into_iter().flat_map(|range| range.findings)
         {

@@ -348,7 +348,7 @@ fn advice_depends_on_the_nodes_of_the_cluster(
     let objects = [cluster("192.0.2.10", &[ASSIGNED]), node.unwrap_or_default()].join("\n");
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
     snapshot.is_from_server = true;
-    snapshot.mark_known(explain::Kind::Node);
+    snapshot.mark_known(service_client::objects::ObjectKind::Nodes);
     let findings = check(&snapshot, &Scope::default(), &Settings::default()).findings;
     assert!(findings.iter().any(|finding| finding.message.contains(cause)), "{findings:?}");
     assert_eq!(snapshot.may_run_pods(), can_probe);

@@ -3,11 +3,12 @@
 use rstest::rstest;
 use serde_json::Value;
 use service_allocators::admission::Enforcer;
+use service_client::objects::ObjectKind;
 
 use super::CIDR;
 use crate::check::{Scope, check};
 
-use crate::explain::{Kind, Settings, Snapshot, Subject};
+use crate::explain::{Settings, Snapshot, Subject};
 use crate::input::{Input, Object};
 
 const NAMESPACE: &str = "{apiVersion: v1, kind: Namespace, metadata: {name: default}}";
@@ -38,7 +39,7 @@ fn findings(enforcer: Option<Enforcer>, cluster: &[&str], files: &[&str]) -> Vec
         }
     }
     if let Some(enforcer) = enforcer {
-        input.snapshot().mark_known(Kind::ServicePool);
+        input.snapshot().mark_known(ObjectKind::Pools);
         input.snapshot().set_enforcer(enforcer);
     }
     let report = check(&input.finish(0), &Scope::default(), &Settings::default());

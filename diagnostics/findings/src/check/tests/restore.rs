@@ -3,12 +3,13 @@
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_allocators::admission::Enforcer;
+use service_client::objects::ObjectKind;
 
 use super::codes::edited;
 use super::{CIDR, STORED_SERVICE};
 use crate::check::{CheckReport, Scope, check};
 use crate::explain::reservations::Reservations;
-use crate::explain::{Kind, Lookup, Settings, Snapshot, Subject};
+use crate::explain::{Lookup, Settings, Snapshot, Subject};
 use crate::input::{Input, OTHER_SERVICES, Object, WEBHOOK_CONFIGURATIONS};
 
 const EXPORT: &str = "{apiVersion: service-control-plane.io/v1alpha1, kind: ServicePool, metadata: {name: export-1, \
@@ -26,7 +27,7 @@ const ASSIGNED: &str = "30080}]} => 30080}]}, status: {loadBalancer: {ingress: [
 /// A cluster with these objects, and files that are a change to it.
 fn input(cluster: &[&str], files: &[&str]) -> Input {
     let mut input = Input::new(Snapshot::of_server(Subject::All), "default");
-    input.snapshot().mark_known(Kind::ServicePool);
+    input.snapshot().mark_known(ObjectKind::Pools);
     for (file, objects) in [("export.yaml", files), ("", cluster), ("", &[CIDR])] {
         for text in objects.iter().filter(|text| !text.is_empty()) {
             let value: Value = serde_saphyr::from_str(text).unwrap();
@@ -224,9 +225,9 @@ fn an_address_is_not_called_blocked_if_the_other_pools_are_unknown() {
 #[test]
 fn explain_lists_the_reservations_of_a_pool_that_only_reserves() {
     let mut input = input(&[&web(&[OTHER_ADDRESS]), &edited(&[EXPORT], &[LABEL])], &[]);
-    input.snapshot().mark_known(Kind::Service);
+    input.snapshot().mark_known(ObjectKind::Services);
     let explained =
-        crate::explain::range(&input.finish(0), Kind::ServicePool, "export-1", &Settings::default());
+        crate::explain::range(&input.finish(0), ObjectKind::Pools, "export-1", &Settings::default());
     assert_eq!(
         explained.unwrap().reservations,
         [

@@ -7,9 +7,10 @@
 //!
 //! The "subject" is the object that the finding is about.
 
+use service_client::objects::ObjectKind;
+
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
-use crate::explain::kind::Kind;
 use crate::explain::pools::has_placeholder;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::Severity;
@@ -135,7 +136,7 @@ impl Evidence<'_> {
         match self.absent {
             // If files mix manifests with a few exported pods, the manifests' namespaces may have other pods that were not exported.
             Absent::Pods { .. } => {
-                snapshot.knows(Kind::Pod) && (snapshot.is_from_server || !self.is_manifest())
+                snapshot.knows(ObjectKind::Pods) && (snapshot.is_from_server || !self.is_manifest())
             }
             Absent::Endpoints { .. } | Absent::Autoscaler => snapshot.is_from_server || !self.is_manifest(),
             Absent::Service { .. } | Absent::PolicyRule | Absent::Pool => snapshot.is_from_server,

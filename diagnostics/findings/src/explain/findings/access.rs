@@ -5,13 +5,13 @@ use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION,
 use service_api::keys::PROXY_NAME;
 use service_api::keys::SCHEDULER;
 use service_client::objects::IntOrText;
+use service_client::objects::ObjectKind;
 
 use super::Case;
 use crate::explain::code::Code;
 use crate::explain::details::format_port;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
-use crate::explain::kind::Kind;
 use crate::explain::related::{Key, ObjectId, Reference, Related};
 use crate::explain::report::Origin;
 use crate::words::listed;
@@ -93,7 +93,7 @@ fn is_superseded(case: &Case<'_, '_>, reason: &str) -> bool {
         "PortNotAllocated" => case.explanation.ports.iter().flat_map(|port| &port.origin).all(is_recorded),
         // While one of these is true, the finding of the same name says so.
         "EndpointsOnSilentNode" => case.snapshot.knows_silent_nodes(),
-        "ReservationUnused" => case.snapshot.knows(Kind::ServicePool),
+        "ReservationUnused" => case.snapshot.knows(ObjectKind::Pools),
         _ if is_one_of(ANNOUNCER_REASONS) => is_true(ANNOUNCED_CONDITION),
         _ => is_one_of(ASSIGNMENT_REASONS) && is_true(ASSIGNED_CONDITION),
     }

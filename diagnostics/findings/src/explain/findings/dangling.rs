@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Service;
 use service_api::keys;
 use service_api::labels::{Operator, Selector};
 use service_api::service::{ports, spec_of};
+use service_client::objects::ObjectKind;
 use service_client::text::Labels;
 
 use super::absence::{Absent, adjust_severity};
@@ -14,7 +15,6 @@ use super::{Lookup, unknown_codes};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
-use crate::explain::kind::Kind;
 use crate::explain::related::{Key, Monitor, ObjectId, selects};
 use crate::words::listed;
 
@@ -58,7 +58,7 @@ fn required_labels(selector: &Selector) -> impl Iterator<Item = (&str, &str)> {
 
 pub(super) fn all<'s>(lookup: &Lookup<'s>) -> Vec<Dangling<'s>> {
     let mut findings = Vec::new();
-    if lookup.snapshot.knows(Kind::Service) && lookup.snapshot.has_all_services() {
+    if lookup.snapshot.knows(ObjectKind::Services) && lookup.snapshot.has_all_services() {
         check_references(lookup, &mut findings);
         check_monitors(lookup, &mut findings);
         check_endpoints(lookup, &mut findings);

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use service_allocators::pools::Value;
 use service_api::keys;
+use service_client::objects::ObjectKind;
 use service_endpoints::endpointslice::plan::unmirrored_pods;
 use service_endpoints::objects::subsets::Subset;
 use service_endpoints::objects::{Hinting, Port, SliceManager, TargetPort};
@@ -16,7 +17,6 @@ use crate::explain::code::Code;
 use crate::explain::details::format_port;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
-use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::explain::report::{Severity, SliceState, SliceSummary};
 use crate::words::{counted, listed};
@@ -218,8 +218,9 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         let has_unready_endpoints = slices.clone().any(|slice| slice.endpoints > 0)
             || subsets.iter().any(|subset| !subset.not_ready.is_empty());
         let has_objects = object.is_some() || slices.count() > 0;
-        let knows_endpoints =
-            case.is_new() || case.snapshot.knows(Kind::EndpointSlice) || case.snapshot.knows(Kind::Endpoints);
+        let knows_endpoints = case.is_new()
+            || case.snapshot.knows(ObjectKind::Slices)
+            || case.snapshot.knows(ObjectKind::Endpoints);
         if has_unready_endpoints || (case.service.selects_pods() && has_objects) {
             findings.push(
                 Code::NoReadyEndpoint
@@ -332,7 +333,7 @@ fn has_unpublished_pod(case: &Case<'_, '_>) -> bool {
     let in_endpoints = explanation.endpoints.as_ref().is_some_and(|object| object.ready > 0);
     // The input files may contain EndpointSlices and Endpoints for other namespaces only. Their absence from this namespace then proves
     // nothing.
-    let is_proven = (snapshot.is_from_server && snapshot.knows(Kind::EndpointSlice))
+    let is_proven = (snapshot.is_from_server && snapshot.knows(ObjectKind::Slices))
         || (!in_endpoints && snapshot.published_in.contains(&case.key.0));
     is_proven
         && !in_slices
@@ -390,7 +391,7 @@ fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             Code::ForeignSlices.note(format!("The Service has {slices} managed outside the control plane.")),
         );
     }
-    if !case.snapshot.knows(Kind::EndpointSlice) {
+    if !case.snapshot.knows(ObjectKind::Slices) {
         findings
             .push(Code::SlicesUnknown.note("The input has no EndpointSlices; showing the expected state."));
     }

@@ -3,11 +3,11 @@
 //! The overlaps come from the report that `ranges` prints, so `check` and `ranges` always agree.
 
 use service_allocators::ranges::{self, Objects, ReportOptions};
+use service_client::objects::ObjectKind;
 
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
-use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::explain::snapshot::Snapshot;
 use crate::server_range::Source;
@@ -36,7 +36,7 @@ pub(crate) fn check(snapshot: &Snapshot) -> Vec<(ObjectId, Finding)> {
             range.cidr,
             summary(&range.clashes)
         ));
-        findings.push((ObjectId::new(Kind::ServiceCidr.name(), "", &range.name), finding));
+        findings.push((ObjectId::new(ObjectKind::Cidrs.name(), "", &range.name), finding));
     }
     // The API does not publish the nodes' ephemeral port range, so an overlap with the assumed range is only a note.
     for range in report.node_port_ranges.iter().filter(|range| !range.clashes.is_empty()) {
@@ -46,7 +46,7 @@ pub(crate) fn check(snapshot: &Snapshot) -> Vec<(ObjectId, Finding)> {
             range.ports,
             summary(&range.clashes)
         ));
-        let id = ObjectId::new(Kind::NodePortRange.name(), "", &range.name);
+        let id = ObjectId::new(ObjectKind::NodePortRanges.name(), "", &range.name);
         findings.push((id, finding.with_fix(Fix::ReservePorts)));
     }
     findings

@@ -2,13 +2,13 @@
 
 use service_allocators::admission::Refusal;
 use service_allocators::{FailureCause, MissingValue, missing_values};
+use service_client::objects::ObjectKind;
 
 use super::Case;
 use crate::explain::admission::Admission;
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
-use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::words::listed;
 
@@ -49,9 +49,9 @@ None if is_count_complete => code.problem(format!(
 fn knows_usage(case: &Case<'_, '_>, value: MissingValue<'_>) -> bool {
     let snapshot = case.snapshot;
     if value.is_cluster_ip() {
-        snapshot.knows_all_cidrs() && snapshot.knows(Kind::IpAddress)
+        snapshot.knows_all_cidrs() && snapshot.knows(ObjectKind::Addresses)
     } else {
-        !case.lookup.origins.server_range.is_guess() && snapshot.knows(Kind::NodePort)
+        !case.lookup.origins.server_range.is_guess() && snapshot.knows(ObjectKind::NodePorts)
     }
 }
 

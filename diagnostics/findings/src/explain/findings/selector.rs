@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::path::Path;
 
 use foldhash::HashMap;
+use service_client::objects::ObjectKind;
 use service_client::text::{Labels, Text};
 use strsim::osa_distance;
 
@@ -12,7 +13,6 @@ use super::{Case, names};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
-use crate::explain::kind::Kind;
 use crate::explain::near::effective_selector;
 use crate::explain::related::{ObjectId, Template, selects};
 use crate::explain::snapshot::Snapshot;
@@ -247,7 +247,7 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
         .find(|other| may_suggest(other))
         .filter(|other| case.pods_known || other.lacks_service());
     if let Some(other) =
-        elsewhere.filter(|_| best_confidence < Confidence::Certain || case.snapshot.knows(Kind::Pod))
+        elsewhere.filter(|_| best_confidence < Confidence::Certain || case.snapshot.knows(ObjectKind::Pods))
     {
         let hint = intended.map_or_default(|_| format!(" {hint}"));
         let workload = related.unambiguous_name(other.namespace, &other.description);

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1 as core;
 use service_allocators::ClusterFamilies;
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, condition, is_load_balancer};
+use service_client::objects::ObjectKind;
 use service_client::text::Text;
 use service_endpoints::objects::{NamedPort, Pod, Service, SliceManager};
 
 use super::{Snapshot, Subject};
 use crate::explain::code::IGNORE_ANNOTATION;
-use crate::explain::kind::Kind;
 use crate::explain::nodes::Node;
 use crate::explain::profile::Profile;
 use crate::explain::related::{Key, ObjectId};
@@ -40,7 +40,7 @@ impl Snapshot {
             return true;
         }
         if self.related.changed.contains(&(service.namespace.to_string(), service.name.to_string())) {
-            return self.knows(Kind::Pod) || self.related.has_templates;
+            return self.knows(ObjectKind::Pods) || self.related.has_templates;
         }
         // A dump may have the pods of some namespaces only.
         let is_omitted = || {
@@ -48,7 +48,7 @@ impl Snapshot {
             self.has_endpoints(service)
                 && in_namespace.is_some_and(|in_namespace| in_namespace.pods.names().next().is_none())
         };
-        self.knows(Kind::Pod) && (self.is_from_server || !is_omitted())
+        self.knows(ObjectKind::Pods) && (self.is_from_server || !is_omitted())
     }
 
     /// Whether endpoints are published for a Service.
@@ -66,7 +66,7 @@ impl Snapshot {
     pub(crate) fn knows_state_of_pods(&self, service: &Service) -> bool {
         let is_changed =
             || self.related.changed.contains(&(service.namespace.to_string(), service.name.to_string()));
-        self.knows_pods_of(service) && (self.knows(Kind::Pod) || is_changed())
+        self.knows_pods_of(service) && (self.knows(ObjectKind::Pods) || is_changed())
     }
 
     /// Whether the snapshot has enough information to compute a Service's desired endpoints.
@@ -75,7 +75,7 @@ impl Snapshot {
     }
 
     pub(crate) fn knows_nodes(&self) -> bool {
-        self.knows(Kind::Node) && !self.related.predicted_nodes
+        self.knows(ObjectKind::Nodes) && !self.related.predicted_nodes
     }
 
     /// Describes the failure of a Node. Returns `None` if the Node is ready and not silent, or was not read.
@@ -105,7 +105,7 @@ impl Snapshot {
 
     /// Whether the objects come from a cluster that is known to have no Nodes.
     pub(crate) fn lacks_nodes(&self) -> bool {
-        self.is_from_server && self.knows(Kind::Node) && self.related.pools.nodes.is_empty()
+        self.is_from_server && self.knows(ObjectKind::Nodes) && self.related.pools.nodes.is_empty()
     }
 
     /// Whether the `probe` command may be able to start pods. Pods cannot start in a cluster without nodes, or on the simulated nodes of

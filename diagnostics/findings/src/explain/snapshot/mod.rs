@@ -25,6 +25,7 @@ use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use service_api::keys;
 use service_api::labels::Selector;
 use service_api::service::{cluster_ips, fill_cluster_ips, ports, spec_of};
+use service_client::objects::ObjectKind;
 use service_client::objects::metadata::label;
 use service_client::objects::{
     AddressWire, EndpointsWire, IpAddressWire, MetaWire, ServiceWire, SliceWire, SubsetWire, partial,
@@ -43,7 +44,7 @@ pub(crate) use self::evidence::is_redacted;
 pub(crate) use self::pods::declared_ports;
 use super::claims;
 use super::details::{ForeignSlice, PodDetail};
-use super::kind::Kind;
+use super::kind::KINDS;
 use super::probe_kills::ProbeFailure;
 use super::related::{Key, ObjectId, Related, selects};
 use super::report::EventSummary;
@@ -82,15 +83,15 @@ pub enum Subject {
     Cidr(String),
     /// A NodePortRange or a ServicePool.
     Range {
-        /// [`Kind::NodePortRange`] or [`Kind::ServicePool`].
-        kind: Kind,
+        /// [`ObjectKind::NodePortRanges`] or [`ObjectKind::Pools`].
+        kind: ObjectKind,
         /// Its name.
         name: String,
     },
     /// The Services or pods in one namespace whose labels match a selector.
     Selected {
-        /// [`Kind::Service`] or [`Kind::Pod`].
-        kind: Kind,
+        /// [`ObjectKind::Services`] or [`ObjectKind::Pods`].
+        kind: ObjectKind,
         /// The namespace.
         namespace: String,
         /// The selector that their labels must match.
@@ -125,7 +126,7 @@ impl Subject {
 
     /// Whether the subject includes Services.
     pub(crate) fn is_of_services(&self) -> bool {
-        matches!(self, Self::Service { .. } | Self::Selected { kind: Kind::Service, .. })
+        matches!(self, Self::Service { .. } | Self::Selected { kind: ObjectKind::Services, .. })
     }
 
     /// Whether the subject includes, or may include, the Service of this name.
@@ -194,9 +195,9 @@ pub struct Snapshot {
     pub(crate) pools: Vec<ServicePool>,
     pool_names: BTreeSet<Option<String>>,
     /// The kinds that were read.
-    known: BTreeSet<Kind>,
+    known: BTreeSet<ObjectKind>,
     /// The kinds that could not be read, with the reason.
-    unknown: BTreeMap<Kind, String>,
+    unknown: BTreeMap<ObjectKind, String>,
 }
 
 impl Snapshot {
@@ -230,31 +231,34 @@ impl Snapshot {
     }
 
     /// Records that all relevant objects of a kind have been added.
-    pub fn mark_known(&mut self, kind: Kind) {
+    pub fn mark_known(&mut self, kind: ObjectKind) {
         self.known.insert(kind);
     }
 
     /// Records that the objects of a kind could not be read.
-    pub fn mark_missing(&mut self, kind: Kind, why: impl Into<String>) {
+    pub fn mark_missing(&mut self, kind: ObjectKind, why: impl Into<String>) {
         self.unknown.insert(kind, why.into());
     }
 
     /// Whether the objects of a kind were read.
     #[must_use]
-    pub fn knows(&self, kind: Kind) -> bool {
+    pub fn knows(&self, kind: ObjectKind) -> bool {
         self.known.contains(&kind)
     }
 
     /// The kinds that could not be read, with the reason.
-    pub fn missing(&self) -> impl Iterator<Item = (Kind, &str)> {
-        self.unknown.iter().filter(|(kind, _)| !self.known.contains(kind)).map(|(k, why)| (*k, why.as_str()))
+    pub fn missing(&self) -> impl Iterator<Item = (ObjectKind, &str)> {
+        KINDS
+            .into_iter()
+            .filter(|kind| !self.knows(*kind))
+            .filter_map(|kind| Some((kind, self.unknown.get(&kind)?.as_str())))
     }
 
     /// The sorted names of the Services or pods that the subject's selector matches. Empty if the subject has no selector.
     #[must_use]
     pub fn selected(&self) -> Vec<String> {
         let Subject::Selected { kind, namespace, selector } = &self.subject else { return Vec::new() };
-        if *kind == Kind::Service {
+        if *kind == ObjectKind::Services {
             let in_namespace = self.services.iter().filter(|((candidate, _), _)| candidate == namespace);
             let labels = |service: &Service| service.metadata.labels.clone().unwrap_or_default();
             let selected = in_namespace.filter(|(_, service)| selector.matches(&labels(service)));
@@ -296,20 +300,20 @@ impl Snapshot {
         Some(pairs.collect::<Vec<_>>().join(","))
     }
 
-    /// Adds an object.
+    /// Adds an object of one of [`KINDS`].
     ///
     /// # Errors
     /// If the JSON cannot be decoded as that kind.
-    pub fn add(&mut self, kind: Kind, json: &[u8]) -> Result<(), serde_json::Error> {
+    pub fn add(&mut self, kind: ObjectKind, json: &[u8]) -> Result<(), serde_json::Error> {
         self.mark_known(kind);
         match kind {
-            Kind::Service => self.add_service(json),
-            Kind::Pod => self.add_pod(json),
-            Kind::Node => self.add_node(json),
-            Kind::EndpointSlice => self.add_slice(json),
-            Kind::Endpoints => self.add_endpoints(json),
-            Kind::Event => self.add_event(json),
-            Kind::IpAddress => {
+            ObjectKind::Services => self.add_service(json),
+            ObjectKind::Pods => self.add_pod(json),
+            ObjectKind::Nodes => self.add_node(json),
+            ObjectKind::Slices => self.add_slice(json),
+            ObjectKind::Endpoints => self.add_endpoints(json),
+            ObjectKind::Events => self.add_event(json),
+            ObjectKind::Addresses => {
                 self.service_addresses.extend(service_address(&read::<IpAddressWire>(json)?));
                 let object: IPAddress = read(json)?;
                 if let Some(ip) = object.metadata.name.as_deref().and_then(|name| name.parse().ok()) {
@@ -320,7 +324,7 @@ impl Snapshot {
                 }
                 Ok(())
             }
-            Kind::ServiceCidr => {
+            ObjectKind::Cidrs => {
                 let object: ServiceCIDR = read(json)?;
                 let name = object.metadata.name.clone().unwrap_or_default();
                 if matches!(&self.subject, Subject::Cidr(subject) if *subject == name) {
@@ -330,7 +334,7 @@ impl Snapshot {
                 self.cidrs.push(object);
                 Ok(())
             }
-            Kind::NodePort => {
+            ObjectKind::NodePorts => {
                 let object: NodePort = read(json)?;
                 let name = object.metadata.name.clone().unwrap_or_default();
                 if matches!(self.subject, Subject::NodePort(port) if port_of(&name) == Some(port)) {
@@ -340,13 +344,13 @@ impl Snapshot {
                 self.node_ports.insert(name, object);
                 Ok(())
             }
-            Kind::NodePortRange => {
+            ObjectKind::NodePortRanges => {
                 let object: NodePortRange = read(json)?;
                 self.port_ranges.retain(|existing| existing.metadata.name != object.metadata.name);
                 self.port_ranges.push(object);
                 Ok(())
             }
-            Kind::ServicePool => {
+            ObjectKind::Pools => {
                 let object: ServicePool = read(json)?;
                 if !self.pool_names.insert(object.metadata.name.clone()) {
                     self.pools.retain(|existing| existing.metadata.name != object.metadata.name);
@@ -354,6 +358,7 @@ impl Snapshot {
                 self.pools.push(object);
                 Ok(())
             }
+            _ => Ok(()),
         }
     }
 

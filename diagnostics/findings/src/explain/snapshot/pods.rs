@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use memchr::memmem::Finder;
 use serde::Deserialize;
 use service_api::keys;
+use service_client::objects::ObjectKind;
 use service_client::objects::{
     ContainerPortWire, MetaWire, NodeWire, Pair, Pairs, PodSpecWire, PodWire, partial,
 };
@@ -17,7 +18,6 @@ use service_endpoints::objects::{NamedPort, Pod};
 use super::evidence::is_redacted;
 use super::{Snapshot, Subject, read};
 use crate::explain::details::PodDetail;
-use crate::explain::kind::Kind;
 use crate::explain::profile::Profile;
 use crate::explain::wire::PodDetailWire;
 
@@ -166,7 +166,7 @@ impl Snapshot {
         let ready = wire.status.conditions.iter().any(|c| c.r#type == "Ready" && c.status == "True");
         let is_subject = match &self.subject {
             Subject::Pod { name, .. } => *name == wire.metadata.name,
-            Subject::Selected { kind: Kind::Pod, selector, .. } => {
+            Subject::Selected { kind: ObjectKind::Pods, selector, .. } => {
                 selector.matches(&wire.metadata.labels.clone().into_map())
             }
             _ => false,
@@ -197,7 +197,7 @@ impl Snapshot {
             container.message = None;
         }
         let explains_pods =
-            matches!(self.subject, Subject::Pod { .. } | Subject::Selected { kind: Kind::Pod, .. });
+            matches!(self.subject, Subject::Pod { .. } | Subject::Selected { kind: ObjectKind::Pods, .. });
         let events = self.events.values_mut().flatten().filter(|_| explains_pods);
         let warnings =
             self.warnings.iter_mut().filter(|(id, _)| id.kind == "Pod").flat_map(|(_, events)| events);
@@ -224,7 +224,7 @@ impl Snapshot {
     /// Completes the index. Call this once all objects are added. If the Nodes were not read, every node named by a pod or slice is
     /// assumed to exist.
     pub fn settle(&mut self) {
-        if !self.knows(Kind::Node) {
+        if !self.knows(ObjectKind::Nodes) {
             self.assume_nodes();
         }
         self.index.assume_nodes_of_slices();

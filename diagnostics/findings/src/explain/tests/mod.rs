@@ -114,14 +114,14 @@ impl Scenario {
             let labels = zone.map(|zone| json!({"topology.kubernetes.io/zone": format!("z{zone}")}));
             let node = json!({"metadata": {"name": format!("node-{number}"), "labels": labels},
                 "status": {"allocatable": {"cpu": "4"}, "conditions": [{"type": "Ready", "status": "True"}]}});
-            add(&mut snapshot, Kind::Node, &node);
+            add(&mut snapshot, ObjectKind::Nodes, &node);
         }
-        add(&mut snapshot, Kind::Service, &self.service());
+        add(&mut snapshot, ObjectKind::Services, &self.service());
         for (number, pod) in self.pods.iter().enumerate() {
-            add(&mut snapshot, Kind::Pod, &pod.json(number));
+            add(&mut snapshot, ObjectKind::Pods, &pod.json(number));
         }
-        snapshot.mark_known(Kind::Pod);
-        snapshot.mark_known(Kind::EndpointSlice);
+        snapshot.mark_known(ObjectKind::Pods);
+        snapshot.mark_known(ObjectKind::Slices);
         snapshot
     }
 
@@ -154,14 +154,14 @@ impl Scenario {
             slice["metadata"]["name"] = format!("s-{number}").into();
             slice["metadata"]["uid"] = format!("slice-{number}").into();
             slice["metadata"]["resourceVersion"] = "7".into();
-            add(&mut snapshot, Kind::EndpointSlice, &slice);
+            add(&mut snapshot, ObjectKind::Slices, &slice);
             written.push(slice);
         }
         (snapshot, written)
     }
 }
 
-fn add(snapshot: &mut Snapshot, kind: Kind, object: &Value) {
+fn add(snapshot: &mut Snapshot, kind: ObjectKind, object: &Value) {
     snapshot.add(kind, &serde_json::to_vec(object).unwrap()).unwrap();
 }
 
@@ -302,7 +302,7 @@ fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
         pod["spec"]["readinessGates"] = json!([{"conditionType": gate}]);
         pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False"},
             {"type": "ContainersReady", "status": condition, "reason": "Down", "message": "a is down"}]);
-        add(&mut snapshot, Kind::Pod, &pod);
+        add(&mut snapshot, ObjectKind::Pods, &pod);
         let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
         assert_eq!((explanation.pods[0].reason, explanation.pods[0].message.as_str()), (reason, message));
     }
@@ -318,7 +318,7 @@ fn pods_that_almost_match_are_found() {
     let mut unrelated = ready_pod().json(2);
     unrelated["metadata"]["labels"] = json!({"app": "q"});
     for pod in [&one_label_off, &elsewhere, &unrelated] {
-        add(&mut snapshot, Kind::Pod, pod);
+        add(&mut snapshot, ObjectKind::Pods, pod);
     }
     let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
     let found: Vec<(Reason, &str, usize)> = explanation
@@ -341,7 +341,7 @@ fn a_near_miss_names_the_first_service_that_selects_its_pods() {
     let mut snapshot = ipv4_scenario(Vec::new()).snapshot();
     let mut pod = ready_pod().json(0);
     pod["metadata"]["labels"] = json!({"app": "s", "tier": "y"});
-    add(&mut snapshot, Kind::Pod, &pod);
+    add(&mut snapshot, ObjectKind::Pods, &pod);
     for (namespace, name, selector) in [
         ("another", "a", json!({"tier": "y"})),
         ("n", "b", json!({"app": "s", "zone": "z"})),
@@ -350,10 +350,14 @@ fn a_near_miss_names_the_first_service_that_selects_its_pods() {
     ] {
         let other =
             json!({"metadata": {"namespace": namespace, "name": name}, "spec": {"selector": selector}});
-        add(&mut snapshot, Kind::Service, &other);
+        add(&mut snapshot, ObjectKind::Services, &other);
     }
     let spec = json!({"type": "ExternalName", "externalName": "example.com", "selector": {"tier": "y"}});
-    add(&mut snapshot, Kind::Service, &json!({"metadata": {"namespace": "n", "name": "a"}, "spec": spec}));
+    add(
+        &mut snapshot,
+        ObjectKind::Services,
+        &json!({"metadata": {"namespace": "n", "name": "a"}, "spec": spec}),
+    );
     let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
     assert_eq!(
         explanation.near_misses[0].message,
@@ -365,9 +369,9 @@ fn a_near_miss_names_the_first_service_that_selects_its_pods() {
 fn unreadable_nodes_are_reported_as_unknown() {
     let scenario = ipv4_scenario(vec![ready_pod()]);
     let mut snapshot = Snapshot::new(Subject::Service { namespace: "n".into(), name: "s".into() });
-    add(&mut snapshot, Kind::Service, &scenario.service());
-    add(&mut snapshot, Kind::Pod, &scenario.pods[0].json(0));
-    snapshot.mark_missing(Kind::Node, "nodes is forbidden");
+    add(&mut snapshot, ObjectKind::Services, &scenario.service());
+    add(&mut snapshot, ObjectKind::Pods, &scenario.pods[0].json(0));
+    snapshot.mark_missing(ObjectKind::Nodes, "nodes is forbidden");
     snapshot.settle();
     let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
     assert_eq!(explanation.pods[0].reason, Reason::Ready);
@@ -380,7 +384,11 @@ fn unreadable_nodes_are_reported_as_unknown() {
 fn similar_names_are_suggested_for_an_unknown_service() {
     let mut snapshot = ipv4_scenario(Vec::new()).snapshot();
     for (namespace, name) in [("n", "hello"), ("n", "hello-np"), ("n", "registry"), ("m", "helo")] {
-        add(&mut snapshot, Kind::Service, &json!({"metadata": {"name": name, "namespace": namespace}}));
+        add(
+            &mut snapshot,
+            ObjectKind::Services,
+            &json!({"metadata": {"name": name, "namespace": namespace}}),
+        );
     }
     assert_eq!(near_services(&snapshot, "n", "helo"), ["hello", "m/helo"]);
     assert_eq!(near_services(&snapshot, "n", "zzzzz"), Vec::<String>::new());
@@ -419,14 +427,14 @@ fn snapshot_with_allocations(subject: Subject) -> Snapshot {
     let mut object = ipv4_scenario(Vec::new()).service();
     object["spec"]["type"] = "NodePort".into();
     object["spec"]["ports"][0]["nodePort"] = 30080.into();
-    add(&mut snapshot, Kind::Service, &object);
+    add(&mut snapshot, ObjectKind::Services, &object);
     let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/24"]}});
-    add(&mut snapshot, Kind::ServiceCidr, &cidr);
+    add(&mut snapshot, ObjectKind::Cidrs, &cidr);
     for (ip, holder) in [("10.96.0.9", "s"), ("10.96.0.77", "gone")] {
         let labels = json!({"ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io", "ipaddress.kubernetes.io/ip-family": "IPv4"});
         let address = json!({"metadata": {"name": ip, "labels": labels},
             "spec": {"parentRef": {"resource": "services", "namespace": "n", "name": holder}}});
-        add(&mut snapshot, Kind::IpAddress, &address);
+        add(&mut snapshot, ObjectKind::Addresses, &address);
     }
     snapshot
 }
@@ -472,13 +480,13 @@ fn addresses_and_node_ports_are_explained_with_their_holder() {
 fn a_pod_explanation_lists_selecting_and_nearly_selecting_services() {
     let mut snapshot = Snapshot::new(Subject::Pod { namespace: "n".into(), name: "p00".into() });
     let scenario = ipv4_scenario(vec![TestPod { ready: false, ..ready_pod() }]);
-    add(&mut snapshot, Kind::Node, &json!({"metadata": {"name": "node-0"}}));
-    add(&mut snapshot, Kind::Service, &scenario.service());
+    add(&mut snapshot, ObjectKind::Nodes, &json!({"metadata": {"name": "node-0"}}));
+    add(&mut snapshot, ObjectKind::Services, &scenario.service());
     let mut near = scenario.service();
     near["metadata"]["name"] = "near".into();
     near["spec"]["selector"] = json!({"app": "s", "tier": "y"});
-    add(&mut snapshot, Kind::Service, &near);
-    add(&mut snapshot, Kind::Pod, &scenario.pods[0].json(0));
+    add(&mut snapshot, ObjectKind::Services, &near);
+    add(&mut snapshot, ObjectKind::Pods, &scenario.pods[0].json(0));
     let found = pod(&snapshot, "n", "p00", &Settings::default()).unwrap();
     let services: Vec<(&str, Reason)> =
         found.services.iter().map(|entry| (entry.service.as_str(), entry.verdict.reason)).collect();
@@ -492,9 +500,9 @@ fn a_pod_with_undecodable_container_statuses_is_still_read() {
         let mut snapshot = Snapshot::new(subject);
         let mut pod =
             json!({"metadata": {"namespace": "n", "name": "p"}, "status": {"containerStatuses": "edited"}});
-        snapshot.add(Kind::Pod, pod.to_string().as_bytes()).unwrap();
+        snapshot.add(ObjectKind::Pods, pod.to_string().as_bytes()).unwrap();
         assert!(snapshot.index.namespace("n").unwrap().pods.get("p").is_some());
         pod["status"]["podIP"] = json!(7);
-        assert!(snapshot.add(Kind::Pod, pod.to_string().as_bytes()).is_err());
+        assert!(snapshot.add(ObjectKind::Pods, pod.to_string().as_bytes()).is_err());
     }
 }

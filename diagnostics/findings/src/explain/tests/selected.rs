@@ -16,24 +16,26 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
     let scenario = ipv4_scenario(vec![ready_pod(), TestPod { ready: false, ..ready_pod() }]);
     let (_, slices) = scenario.with_written_slices();
     let mut objects = vec![
-        (Kind::Node, json!({"metadata": {"name": "node-0"}})),
-        (Kind::Event, event("Service", "s", "Repaired")),
-        (Kind::Event, event("Service", "t", "Broken")),
-        (Kind::Event, event("Pod", "p01", "Unhealthy")),
+        (ObjectKind::Nodes, json!({"metadata": {"name": "node-0"}})),
+        (ObjectKind::Events, event("Service", "s", "Repaired")),
+        (ObjectKind::Events, event("Service", "t", "Broken")),
+        (ObjectKind::Events, event("Pod", "p01", "Unhealthy")),
     ];
     for name in ["s", "t", "u"] {
         let mut object = scenario.service();
         object["metadata"]["name"] = name.into();
         object["metadata"]["labels"] = json!({"team": if name == "u" { "b" } else { "a" }});
-        objects.push((Kind::Service, with_manager(&object, name, "2026-01-01T00:00:00Z")));
+        objects.push((ObjectKind::Services, with_manager(&object, name, "2026-01-01T00:00:00Z")));
     }
     let slices = slices
         .iter()
-        .map(|slice| (Kind::EndpointSlice, with_manager(slice, "slicer", "2026-01-02T00:00:00Z")));
+        .map(|slice| (ObjectKind::Slices, with_manager(slice, "slicer", "2026-01-02T00:00:00Z")));
     objects.extend(slices);
     let pods = scenario.pods.iter().enumerate();
     objects.extend(
-        pods.map(|(n, pod)| (Kind::Pod, with_manager(&pod.json(n), "kubelet", "2026-01-03T00:00:00Z"))),
+        pods.map(|(n, pod)| {
+            (ObjectKind::Pods, with_manager(&pod.json(n), "kubelet", "2026-01-03T00:00:00Z"))
+        }),
     );
     let snapshot = |subject: Subject, reversed: bool| {
         let mut snapshot = Snapshot::new(subject);
@@ -53,7 +55,7 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
     let settings = Settings::default();
     let text = |explanation: Option<Value>| serde_json::to_string_pretty(&explanation.unwrap()).unwrap();
     for reversed in [false, true] {
-        let by_labels = selected(Kind::Service, "team=a", reversed);
+        let by_labels = selected(ObjectKind::Services, "team=a", reversed);
         assert_eq!(by_labels.selected(), ["s", "t"]);
         for name in ["s", "t"] {
             let by_name = snapshot(Subject::Service { namespace: "n".into(), name: name.into() }, false);
@@ -61,15 +63,15 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
                 |from: &Snapshot| text(service(from, "n", name, &settings).map(|e| json!(e)));
             assert_eq!(explanation_from(&by_labels), explanation_from(&by_name));
         }
-        let by_labels = selected(Kind::Pod, "app=s,tier in (x, y)", reversed);
+        let by_labels = selected(ObjectKind::Pods, "app=s,tier in (x, y)", reversed);
         assert_eq!(by_labels.selected(), ["p00", "p01"]);
         for name in ["p00", "p01"] {
             let by_name = snapshot(Subject::Pod { namespace: "n".into(), name: name.into() }, false);
             let explanation_from = |from: &Snapshot| text(pod(from, "n", name, &settings).map(|e| json!(e)));
             assert_eq!(explanation_from(&by_labels), explanation_from(&by_name));
         }
-        assert!(selected(Kind::Service, "team=c", reversed).selected().is_empty());
-        assert!(selected(Kind::Pod, "app!=s", reversed).selected().is_empty());
+        assert!(selected(ObjectKind::Services, "team=c", reversed).selected().is_empty());
+        assert!(selected(ObjectKind::Pods, "app!=s", reversed).selected().is_empty());
     }
 }
 
@@ -94,12 +96,12 @@ fn the_history_of_an_address_or_port_includes_its_service() {
     let ip: std::net::IpAddr = "10.96.0.9".parse().unwrap();
     let mut snapshot = Snapshot::new(Subject::Address(ip));
     for object in [&holder, &other] {
-        add(&mut snapshot, Kind::Service, object);
+        add(&mut snapshot, ObjectKind::Services, object);
     }
     assert_eq!(changed_objects(address(&snapshot, ip).changes), ["Service n/s"]);
     let mut snapshot = Snapshot::new(Subject::NodePort(30080));
     for object in [&holder, &other] {
-        add(&mut snapshot, Kind::Service, object);
+        add(&mut snapshot, ObjectKind::Services, object);
     }
     assert_eq!(changed_objects(node_port(&snapshot, 30080).changes), ["Service n/s"]);
 }
@@ -110,7 +112,7 @@ fn missing_managed_fields_are_reported_only_for_a_dump() {
     let unknown = |mut snapshot: Snapshot| {
         let object = json!({"metadata": {"name": "30080", "creationTimestamp": "2026-01-01T00:00:00Z"},
             "spec": {"parentRef": {"resource": "services", "namespace": "n", "name": "s"}, "protocols": ["TCP"]}});
-        add(&mut snapshot, Kind::NodePort, &object);
+        add(&mut snapshot, ObjectKind::NodePorts, &object);
         node_port(&snapshot, 30080).unknown.iter().map(|unknown| unknown.kind).collect::<Vec<_>>()
     };
     assert_eq!(unknown(Snapshot::new(Subject::NodePort(30080))), ["managedFields"]);

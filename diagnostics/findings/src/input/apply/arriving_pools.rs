@@ -8,17 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Pools, Value};
+use service_client::objects::ObjectKind;
 
 use super::{Applied, admit_services};
+use crate::explain::Snapshot;
 use crate::explain::code::Code;
 use crate::explain::related::{Key, ObjectId};
-use crate::explain::{Kind, Snapshot};
 
 /// Admits the Services and stores the pools, which are in JSON. Reports the Services that miss their pool or must be applied twice.
 pub(super) fn apply(
     snapshot: &mut Snapshot,
     services: Vec<(Key, Service)>,
-    pools: &[(Kind, Vec<u8>)],
+    pools: &[(ObjectKind, Vec<u8>)],
 
     applied: &mut Applied,
 ) {

@@ -10,6 +10,7 @@ use serde::Deserialize as _;
 use service_allocators::admission::{Admitted, Refusal};
 use service_allocators::pools::{self, UnmetRequirement};
 use service_api::keys;
+use service_client::objects::ObjectKind;
 use service_client::objects::metadata::label;
 use service_client::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
 use service_client::text::{Labels, Text};
@@ -24,7 +25,7 @@ use crate::explain::fix::Fix;
 use crate::explain::nodes::Node;
 use crate::explain::related::{Key, ObjectId, selects};
 use crate::explain::snapshot::is_redacted;
-use crate::explain::{Kind, Snapshot, claims};
+use crate::explain::{Snapshot, claims};
 use crate::verdict::EndpointRules;
 use crate::words::{counted, listed};
 
@@ -47,7 +48,7 @@ pub(crate) struct Manifests {
     /// true if the definition has a UID.
     pub(crate) other_locations: BTreeMap<(ObjectId, bool), (Text, usize, u64)>,
     /// Objects that are stored as they are, in JSON.
-    pub(crate) objects: Vec<(Kind, Vec<u8>)>,
+    pub(crate) objects: Vec<(ObjectKind, Vec<u8>)>,
     /// Whether the batch is one of the edits of `simulate`. A later edit may undo its effects.
     pub(crate) is_edit: bool,
 }
@@ -75,7 +76,7 @@ impl Manifests {
         let (pools, objects): (Vec<_>, Vec<_>) = self
             .objects
             .into_iter()
-            .partition(|(kind, _)| *kind == Kind::ServicePool && snapshot.is_from_server);
+            .partition(|(kind, _)| *kind == ObjectKind::Pools && snapshot.is_from_server);
         for (kind, json) in &objects {
             if let Err(error) = store(snapshot, *kind, json) {
                 applied.notes.push(format!("{}: {error}", kind.name()));
@@ -125,23 +126,23 @@ fn is_excerpt(snapshot: &Snapshot, object: &EndpointsWire) -> bool {
     };
     let pod_ips: BTreeSet<String> =
         snapshot.selected_pods(service).flat_map(|pod| &pod.ips).map(ToString::to_string).collect();
-    !snapshot.knows(Kind::Pod)
+    !snapshot.knows(ObjectKind::Pods)
         || addresses().next().is_none()
         || addresses().any(|address| address.target_ref.is_some() || pod_ips.contains(&address.ip))
 }
 
-fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_json::Error> {
+fn store(snapshot: &mut Snapshot, kind: ObjectKind, json: &[u8]) -> Result<(), serde_json::Error> {
     let metadata: MetaWire = partial::metadata(json)?;
-    if kind == Kind::Endpoints && is_excerpt(snapshot, &serde_json::from_slice(json)?) {
+    if kind == ObjectKind::Endpoints && is_excerpt(snapshot, &serde_json::from_slice(json)?) {
         return snapshot.add(kind, json);
     }
     // The index ignores an object that is not newer than its current copy, and a manifest has no resource version. So the current copy is
     // removed first.
-    let service = if kind == Kind::Endpoints {
+    let service = if kind == ObjectKind::Endpoints {
         snapshot.index.delete_endpoints(&metadata.namespace, &metadata.name);
         snapshot.related.manual_endpoints.insert((metadata.namespace.clone(), metadata.name.clone()));
         metadata.name.clone()
-    } else if kind == Kind::EndpointSlice && service_endpoints::objects::manager(&metadata).is_none() {
+    } else if kind == ObjectKind::Slices && service_endpoints::objects::manager(&metadata).is_none() {
         label(&metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned()
     } else {
         return snapshot.add(kind, json);
@@ -248,7 +249,9 @@ fn admit_services(
                 manifest
             }
         };
-        if let Err(error) = serde_json::to_vec(&stored).and_then(|json| snapshot.add(Kind::Service, &json)) {
+        if let Err(error) =
+            serde_json::to_vec(&stored).and_then(|json| snapshot.add(ObjectKind::Services, &json))
+        {
             applied.notes.push(format!("Service {}/{}: {error}", key.0, key.1));
         }
         snapshot.index.forget_assumed_nodes(&key.0, &key.1);

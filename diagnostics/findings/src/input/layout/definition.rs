@@ -7,12 +7,14 @@ use serde::Deserialize as _;
 use serde_json::Value;
 use service_allocators::pools;
 use service_api::keys;
+use service_client::objects::ObjectKind;
 
 use super::file::{File, environment_in};
+use crate::explain::kind::kind_named;
 use crate::explain::pools::PoolObjects;
 use crate::explain::profile::{Profile, Settings, text};
 use crate::explain::related::{Key, ObjectId};
-use crate::explain::{Kind, claims, name_words};
+use crate::explain::{claims, name_words};
 use crate::input::{references, strict, workload};
 
 #[derive(Debug)]
@@ -46,10 +48,12 @@ pub(super) enum Role {
 
 impl Role {
     pub(super) fn of(group: &str, kind: &str, object: &Value) -> Self {
-        match Kind::named(group, kind) {
-            Some(Kind::Service) => Self::Service,
-            Some(Kind::Pod) => Self::Workload,
-            Some(Kind::Node | Kind::Event | Kind::IpAddress | Kind::NodePort) => Self::Global,
+        match kind_named(group, kind) {
+            Some(ObjectKind::Services) => Self::Service,
+            Some(ObjectKind::Pods) => Self::Workload,
+            Some(ObjectKind::Nodes | ObjectKind::Events | ObjectKind::Addresses | ObjectKind::NodePorts) => {
+                Self::Global
+            }
             Some(_) => Self::Linked,
             None if workload::KINDS.contains(&kind) || workload::is_custom_workload(object) => Self::Workload,
             None if PoolObjects::reads(group, kind) => Self::Pool,
