@@ -29,8 +29,6 @@ use crate::plan::rank::{Attachment, Health, Placement, Rank};
 const MAGIC: [u8; 4] = *b"SCA1";
 const WANTS_REPLY: u8 = 1;
 const HAS_YIELDED: u8 = 2;
-/// Every heartbeat has this flag. Release 0.11 drops heartbeats without it.
-const RANKED: u8 = 4;
 /// These two flags appear both in the `flags` byte and in the `arrivals` byte of a heartbeat.
 const FORWARDS_IPV4: u8 = 32;
 const FORWARDS_IPV6: u8 = 64;
@@ -104,7 +102,6 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) 
     out.put_u8(
         flag(heartbeat.wants_reply, WANTS_REPLY)
             | flag(heartbeat.has_yielded, HAS_YIELDED)
-            | RANKED
             | health_flags(heartbeat.health)
             | family_flags(heartbeat.can_forward),
     );

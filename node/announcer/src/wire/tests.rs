@@ -135,7 +135,7 @@ fn damage(mut bytes: Vec<u8>, edits: &[(Index, u8)], length: Option<Index>) -> V
 }
 
 #[test]
-fn the_heartbeat_encoding_is_compatible_with_release_0_11() {
+fn the_heartbeat_encoding_is_compatible_with_release_0_12() {
     let encoding = |flags: u8| {
         let fields: &[&[u8]] = &[
             b"SCA1",
@@ -180,9 +180,10 @@ fn the_heartbeat_encoding_is_compatible_with_release_0_11() {
             predecessors: vec![(address, Predecessor::Node(NodeId(1)))],
         }),
     };
-    let (flags, ranked, ipv6) = (0b10_1101, 0b100, announcer(1).ipv6);
+    // Release 0.12 also sets a flag that has no meaning.
+    let (flags, unknown_flag, ipv6) = (0b10_1001, 0b100, announcer(1).ipv6);
     assert_eq!(heartbeat::encode(CLUSTER, &heartbeat, ipv6), encoding(flags));
-    for flags in [flags, flags & !ranked] {
+    for flags in [flags, flags | unknown_flag] {
         assert_eq!(heartbeat::decode(CLUSTER, &encoding(flags)), Ok(Some((heartbeat.clone(), ipv6))));
     }
 }
