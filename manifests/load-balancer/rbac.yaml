@@ -13,6 +13,10 @@ rules:
   - apiGroups: [""]
     resources: [namespaces, nodes, services]
     verbs: [list, watch]
+  # The announcers' pods. RBAC cannot limit a watch to a label.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
   - apiGroups: [""]
     resources: [services/status]
     verbs: [patch]

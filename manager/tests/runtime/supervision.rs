@@ -48,9 +48,15 @@ impl Group {
                 "namespaces",
                 "servicepools",
             ],
-            LoadBalancer => {
-                &["services", "namespaces", "nodes", "servicecidrs", "loadbalancerpools", "ipaddresspools"]
-            }
+            LoadBalancer => &[
+                "services",
+                "namespaces",
+                "nodes",
+                "pods",
+                "servicecidrs",
+                "loadbalancerpools",
+                "ipaddresspools",
+            ],
             Health => &["services", "endpointslices", "nodes", "pods", "servicecidrs"],
         }
     }

@@ -2,12 +2,12 @@
 //! balancers have reported.
 
 use serde_json::{Value, json};
-use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION};
+use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION};
 use service_tests::eventually::eventually;
 use service_tests::require;
 use service_tests::servers::account::Account;
 use service_tests::servers::api_server::{ApiServer, ranges};
-use service_tests::servers::external_controllers::{EVENTS, ExternalControllers, OWN, SERVICES};
+use service_tests::servers::external_controllers::{EVENTS, ExternalControllers, OWN, PODS, SERVICES};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -325,6 +325,92 @@ async fn set_announced_condition(server: &ApiServer, name: &str, reason: &str) {
         .send("PATCH", &format!("{path}/status"), &json!({"status": {"conditions": conditions}}))
         .await
         .unwrap();
+}
+
+/// Creates a running pod with the announcers' label.
+async fn add_announcer_pod(server: &ApiServer, name: &str, node: &str, host_network: bool) {
+    let pod = json!({"metadata": {"name": name, "labels": {"app": "service-announcer"}},
+        "spec": {"nodeName": node, "hostNetwork": host_network, "containers": [{"name": "announcer", "image": "announcer"}]}});
+    server.send("POST", PODS, &pod).await.unwrap();
+    set_container_state(server, name, "running", 0).await;
+}
+
+async fn set_container_state(server: &ApiServer, pod: &str, state: &str, restarts: u8) {
+    let container = json!({"name": "announcer", "state": {state: {}}, "restartCount": restarts});
+    let patch = json!({"status": {"containerStatuses": [container]}});
+    server.send("PATCH", &format!("{PODS}/{pod}/status"), &patch).await.unwrap();
+}
+
+/// Sets `Announced` to true for the Service `web`, and checks that it is still true after the controller has served a later Service.
+async fn announce_and_check(server: &ApiServer, later: &str) {
+    set_announced_condition(server, "web", "Announced").await;
+    check_announced(server, later).await;
+}
+
+async fn check_announced(server: &ApiServer, later: &str) {
+    create(server, later, json!({})).await;
+    let is_served = |service: &Value| summary(service).ends_with(" Assigned");
+    server.until("an address", &format!("{SERVICES}/{later}"), is_served).await.unwrap();
+    let web = server.send("GET", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
+    assert_eq!(condition(&web, ANNOUNCED_CONDITION)["status"], "True", "{later}");
+}
+
+async fn until_withdrawn(server: &ApiServer) {
+    let is_withdrawn = |service: &Value| condition(service, ANNOUNCED_CONDITION)["status"] != "True";
+    let web = server.until("the withdrawal", &format!("{SERVICES}/web"), is_withdrawn).await.unwrap();
+    let announced = condition(&web, ANNOUNCED_CONDITION);
+    assert_eq!([&announced["status"], &announced["reason"]], ["Unknown", "NoAnnouncer"]);
+    assert_eq!(web["metadata"]["annotations"][ANNOUNCED_RECORD], "192.0.2.1");
+    assert_eq!(summary(&web), "192.0.2.1 Assigned");
+}
+
+#[tokio::test]
+async fn announced_is_withdrawn_when_the_cluster_reports_no_running_announcer() {
+    let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
+    add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.20"]})).await;
+    create(&server, "web", json!({})).await;
+    let controller = start(server, &[]).await;
+    until_summary(&controller.server, "web", "192.0.2.1 Assigned").await;
+    set_announced_condition(&controller.server, "web", "Announced").await;
+
+    // Announcers need not run in pods, and a pod outside the host's network is not an announcer.
+    let server = controller.kill().await.unwrap();
+    add_announcer_pod(&server, "tenant", "n3", false).await;
+    let controller = start(server, &[]).await;
+    check_announced(&controller.server, "without-pods").await;
+
+    let server = controller.kill().await.unwrap();
+    server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": "n2"}})).await.unwrap();
+    add_announcer_pod(&server, "first", "n1", true).await;
+    add_announcer_pod(&server, "second", "n2", true).await;
+    set_container_state(&server, "first", "waiting", 0).await;
+    let controller = start(server, &[]).await;
+    let server = &controller.server;
+    check_announced(server, "with-one-announcer").await;
+
+    let silent = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
+    server.send("PATCH", "/api/v1/nodes/n2/status", &silent).await.unwrap();
+    until_withdrawn(server).await;
+    assert!(until_event(server, EVENTS, "web", "NoAnnouncer").await.contains("192.0.2.1"));
+    // An announcer that writes the condition is alive, whatever its kubelet has reported.
+    announce_and_check(server, "after-a-write").await;
+
+    // That announcer crashed before its kubelet saw it run.
+    set_container_state(server, "first", "waiting", 1).await;
+    until_withdrawn(server).await;
+    announce_and_check(server, "after-a-crash").await;
+
+    let controller = start(controller.kill().await.unwrap(), &[]).await;
+    until_withdrawn(&controller.server).await;
+
+    let server = controller.kill().await.unwrap();
+    delete(&server, &format!("{PODS}/second?gracePeriodSeconds=0")).await;
+    set_container_state(&server, "first", "running", 2).await;
+    let controller = start(server, &[]).await;
+    announce_and_check(&controller.server, "before-the-deletion").await;
+    delete(&controller.server, &format!("{PODS}/first?gracePeriodSeconds=0")).await;
+    until_withdrawn(&controller.server).await;
+    controller.stop().await.unwrap();
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use service_api::crds::LoadBalancerPool;
 use service_api::crds::metallb::IPAddressPool;
 use service_client::watch::cache::{Cache, ObjectName};
 
+use super::plan::announcers::AnnouncerPod;
 use super::plan::ownership::Ownership;
 
 /// A Service without its managed fields, and the name of any field manager other than ours that wrote its load balancer status.
@@ -27,7 +28,12 @@ pub(super) struct Caches {
     pub(super) native_pools: Cache<LoadBalancerPool>,
     pub(super) metallb_pools: Cache<IPAddressPool>,
     pub(super) namespaces: Cache<Labels>,
-    pub(super) nodes: Cache<Vec<IpAddr>>,
+    /// Each Node's addresses, and whether its kubelet has stopped reporting.
+    pub(super) nodes: Cache<(Vec<IpAddr>, bool)>,
+    pub(super) announcers: Cache<AnnouncerPod>,
+    /// Present while no announcer is known to run. It has the Services whose condition `Announced` was written after that was reported.
+    /// They are left alone, because an announcer that writes is alive.
+    pub(super) outage: Option<BTreeSet<ObjectName>>,
     pub(super) cidrs: Cache<Vec<IpNet>>,
     /// The ownership of each Service that this controller serves.
     pub(super) ownership: BTreeMap<ObjectName, Ownership>,
@@ -57,8 +63,10 @@ impl Caches {
     }
 
     fn exclusions(&self) -> Vec<Exclusion> {
-        let nodes =
-            self.nodes.iter().flat_map(|(node, ips)| ips.iter().map(|ip| Exclusion::node(&node.name, *ip)));
+        let nodes = self
+            .nodes
+            .iter()
+            .flat_map(|(node, (ips, _))| ips.iter().map(|ip| Exclusion::node(&node.name, *ip)));
         let cidrs = self
             .cidrs
             .iter()

@@ -23,7 +23,7 @@ use service_controller::startup::Runtime;
 use super::caches::Caches;
 use super::metrics::LoadBalancerMetrics;
 use super::plan::service::Decision;
-use super::plan::{pool, service};
+use super::plan::{announcers, pool, service};
 use super::state::State;
 use super::triggers;
 use crate::DesiredCondition;
@@ -57,6 +57,8 @@ pub fn add_to(runtime: &mut Runtime, settings: Settings) {
     runtime.follow_kind(Selectors::default(), &state, State::service_event);
     runtime.follow_kind(Selectors::default(), &state, State::namespace_event);
     runtime.follow_kind(Selectors::default(), &state, State::node_event);
+    let announcer_pods = Selectors { labels: Some(announcers::POD_LABEL.to_owned()), fields: None };
+    runtime.follow_kind(announcer_pods, &state, State::announcer_event);
     runtime.follow_kind(Selectors::default(), &state, State::cidr_event);
     runtime.follow_kind(Selectors::default(), &state, State::native_pool_event);
     if let Some(namespace) = settings.metallb_namespace {
@@ -130,6 +132,11 @@ impl ServiceReconciler {
         }
         let ownership =
             caches.ownership.get(name).filter(|_| service.metadata.deletion_timestamp.is_none())?;
+        if caches.outage.as_ref().is_some_and(|written| !written.contains(name))
+            && let Some(decision) = announcers::withdraw(&service, now)
+        {
+            return Some((service, decision));
+        }
         let (unlabelled, namespace) = (Labels::new(), ObjectName::new("", name.namespace.clone()));
         let labels = caches.namespaces.get(&namespace).unwrap_or(&unlabelled);
         let decision = service::decide(

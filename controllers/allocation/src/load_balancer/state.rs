@@ -1,10 +1,11 @@
 //! The handler of each watch, which updates the caches and returns the Services and pools to reconcile.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, Node, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod, Service};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use service_allocators::ServiceKey;
 use service_allocators::load_balancer::{
@@ -23,6 +24,7 @@ use service_controller::report::trigger::{Event, Trigger};
 
 use super::caches::Caches;
 use super::metrics::LoadBalancerMetrics;
+use super::plan::announcers::AnnouncerPod;
 use super::plan::ownership::{Ownership, other_manager};
 use super::triggers;
 
@@ -75,6 +77,13 @@ impl State {
             self.caches.ownership.insert(name.clone(), ownership);
         }
         let new = new.as_ref().map(|(new, _)| &**new);
+        if let Some(outage) = &mut self.caches.outage {
+            match [old, new].map(|service| service.map(|service| condition(service, ANNOUNCED_CONDITION))) {
+                [Some(old), Some(new)] if old != new => _ = outage.insert(name.clone()),
+                [_, None] => _ = outage.remove(name),
+                _ => {}
+            }
+        }
         let mut work = Vec::new();
         for (service, change) in [(old, -1), (new, 1)] {
             let Some(service) = service.filter(|service| is_served(service)) else { continue };
@@ -184,17 +193,37 @@ impl State {
     }
 
     pub(super) fn node_event(&mut self, event: Watched<Node>) -> Vec<WorkItem> {
-        let addresses = |node: Node| {
-            Some(node.status?.addresses?.iter().filter_map(|entry| entry.address.parse().ok()).collect())
+        let keep = |node: Node| {
+            let status = node.status?;
+            let addresses = status.addresses.iter().flatten().filter_map(|entry| entry.address.parse().ok());
+            let ready = status.conditions.iter().flatten().find(|condition| condition.type_ == "Ready");
+            Some((addresses.collect(), ready.is_some_and(|ready| ready.status == "Unknown")))
         };
         let mut work = Vec::new();
-        for (name, old) in self.caches.nodes.apply(event, addresses) {
-            let mut addresses = old.iter().chain(self.caches.nodes.get(&name)).flatten();
+        for (name, old) in self.caches.nodes.apply(event, keep) {
+            let mut addresses = old.iter().chain(self.caches.nodes.get(&name)).flat_map(|(ips, _)| ips);
             if addresses.any(|address| self.caches.allocator.pool_of(*address).is_some()) {
                 work.extend(self.invalidate());
             }
+            if self.caches.announcers.values().any(|pod| pod.runs_on.as_deref() == Some(&*name.name)) {
+                work.extend(self.check_announcers(Event::NodeChanged));
+            }
         }
         work
+    }
+
+    pub(super) fn announcer_event(&mut self, event: Watched<Pod>) -> Vec<WorkItem> {
+        let changed = self.caches.announcers.apply(event, AnnouncerPod::of);
+        if changed.is_empty() { Vec::new() } else { self.check_announcers(Event::PodChanged) }
+    }
+
+    /// Handles a report about an announcer's pod or its Node. If the announcers never had pods, there is none, and so no outage.
+    fn check_announcers(&mut self, event: Event) -> Vec<WorkItem> {
+        let Caches { announcers, nodes, outage, .. } = &mut self.caches;
+        let is_silent = |node: &str| matches!(nodes.get(&ObjectName::new("", node)), Some((_, true)));
+        let is_outage = announcers.values().filter_map(|pod| pod.runs_on.as_deref()).all(is_silent);
+        *outage = is_outage.then(BTreeSet::new);
+        if is_outage { triggers::all_services(&self.caches, event) } else { Vec::new() }
     }
 
     pub(super) fn cidr_event(&mut self, event: Watched<ServiceCIDR>) -> Vec<WorkItem> {

@@ -105,7 +105,9 @@ impl ConditionWriter {
                     return None;
                 }
                 let limit = if content.is_doubtful { MAX_DOUBTFUL_WRITES } else { MAX_WRITES };
-                if recent_writes(state, name, &content) >= limit {
+                // Only the controller writes `Unknown`, and it accepts the correction.
+                let is_withdrawn = stored.is_some_and(|stored| stored.status == "Unknown");
+                if !is_withdrawn && recent_writes(state, name, &content) >= limit {
                     return None;
                 }
                 let since = same_status

@@ -1,6 +1,6 @@
 //! Implements [`Watched`] for the k8s-openapi types and the custom resource types. These types contain all fields of an object.
 
-use k8s_openapi::api::core::v1::{Namespace, Node, Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod, Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -36,6 +36,7 @@ watched! {
     NodePortRange: NodePortRanges,
     ServicePool: Pools,
     Node: Nodes,
+    Pod: Pods,
     EndpointSlice: Slices,
     LoadBalancerPool: LoadBalancerPools,
     IPAddressPool: MetalLbPools,

@@ -4,13 +4,15 @@
 //! started to use the address later, the announcers report the conflict and keep serving the address.
 
 use rstest::rstest;
-use serde_json::json;
+use serde_json::{Value, json};
 use service_allocators::load_balancer::ANNOUNCED_RECORD;
 use service_tests::{cli::user::has, eventually::eventually};
 
 use super::lan::{V4, V6, build, socket, until_only_responder};
 use super::site::{SERVICES, Server, Site};
 use crate::node::{exchange, in_namespace, sh};
+
+const PODS: &str = "/api/v1/namespaces/default/pods";
 
 fn mac_of(host: &str) -> String {
     sh(&format!("ip netns exec {host} cat /sys/class/net/eth0/address")).trim().to_owned()
@@ -132,6 +134,66 @@ async fn an_announced_address_is_not_checked_again_after_its_service_got_another
     site.start_announcers("").await;
     site.until_condition("web", &format!("True Announced: node n1 announces {V4} on eth0, but the host"))
         .await;
+}
+
+/// A site whose only announcer has a running pod, and announces the dual-stack Service `web`.
+async fn site_with_announcer_pod() -> Site {
+    let site = Site::start(Server::Lab, 1).await;
+    let pod = json!({"metadata": {"name": "announcer", "labels": {"app": "service-announcer"}},
+        "spec": {"nodeName": "n1", "hostNetwork": true, "containers": [{"name": "announcer", "image": "announcer"}]}});
+    site.until_condition("web", "True Announced").await;
+    site.send("POST", PODS, pod).await;
+    set_container_state(&site, json!({"running": {}})).await;
+    site
+}
+
+async fn set_container_state(site: &Site, state: Value) {
+    let status = json!({"containerStatuses": [{"name": "announcer", "state": state}]});
+    site.send("PATCH", &format!("{PODS}/announcer/status"), json!({"status": status})).await;
+}
+
+/// Waits until `web` is announced, and the controller's watch has delivered that. It creates the Service `marker` to find out.
+async fn until_controller_sees_announcement(site: &Site, marker: &str) {
+    site.until_condition("web", "True Announced").await;
+    site.create_service(marker, json!({})).await;
+    site.until_condition(marker, "True Announced").await;
+    site.until_condition("web", "True Announced").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn an_address_is_not_checked_again_after_the_controller_withdrew_its_condition() {
+    let mut site = site_with_announcer_pod().await;
+    until_controller_sees_announcement(&site, "marker").await;
+    site.announcers.clear();
+    set_container_state(&site, json!({"terminated": {"exitCode": 137}})).await;
+    site.until_condition("web", "Unknown NoAnnouncer").await;
+
+    build(&format!("host server; plug server eth0 lan server {V4}/24 {V6}/64"));
+    site.start_announcers("").await;
+    for address in [V4, V6] {
+        site.until_condition("web", &format!("node n1 announces {address} on eth0, but the host")).await;
+    }
+    site.until_condition("web", "True Announced").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_live_announcer_restores_its_condition_whenever_its_kubelet_goes_silent() {
+    let site = site_with_announcer_pod().await;
+    let version = async || site.get(&format!("{SERVICES}/web")).await["metadata"]["resourceVersion"].clone();
+    // There are more rounds than an announcer would write a condition that another announcer overwrites.
+    for round in 0..6 {
+        until_controller_sees_announcement(&site, &format!("marker-{round}")).await;
+        let before = version().await;
+        for status in ["True", "Unknown"] {
+            let patch = json!({"status": {"conditions": [{"type": "Ready", "status": status}]}});
+            site.send("PATCH", "/api/v1/nodes/n1/status", patch).await;
+        }
+        eventually("the withdrawal", async || (version().await != before).then_some(())).await;
+    }
+    site.until_condition("web", "True Announced").await;
+    until_only_responder(V4, "n1").await;
 }
 
 #[rstest]

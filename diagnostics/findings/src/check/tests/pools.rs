@@ -108,6 +108,7 @@ fn explain_names_a_missing_advertisement_or_the_exclusion_of_every_node(
 #[case("Warning LoadBalancerPending: no controller has written", cluster("", &[]))]
 #[case("Warning AddressNotAnnounced: no announcer has written", cluster("192.0.2.10", &[ASSIGNED]))]
 #[case("Problem AddressNotAnnounced: about NoInterface", cluster("192.0.2.10", &[ASSIGNED, "Announced False NoInterface"]))]
+#[case("Problem AddressNotAnnounced: is unknown (NoAnnouncer)", cluster("192.0.2.10", &[ASSIGNED, "Announced Unknown NoAnnouncer"]))]
 #[case("Problem AddressNotAssigned: about PoolFull", cluster("", &["AddressAssigned False PoolFull"]))]
 #[case("Warning AddressDisputed: about OtherController", cluster("203.0.113.1", &["AddressAssigned False OtherController"]))]
 fn findings_for_a_stored_service_come_from_its_conditions(#[case] expected: &str, #[case] objects: String) {

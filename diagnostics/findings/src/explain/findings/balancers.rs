@@ -195,7 +195,8 @@ impl<'a> Balancers<'a> {
             let excluded =
                 self.excluded_nodes().filter(|_| !stored.message.contains(EXCLUDE_FROM_LOAD_BALANCERS));
             let message = format!(
-                "The condition Announced is false ({}): {}.{}",
+                "The condition Announced is {} ({}): {}.{}",
+                stored.status.to_lowercase(),
                 stored.reason,
                 stored.message,
                 excluded.unwrap_or_default()
@@ -226,7 +227,7 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Warns if the cluster has no announcer pod. The condition Announced cannot show this: it stays true after the last announcer stops.
+    /// Warns if the cluster has no announcer pod. The condition Announced stays true if the controller did not see the pods go.
     ///
     /// A simulated cluster from the `lab` command is exempt, because it runs announcers without pods.
     fn check_announcer_pods(&self, subject: &str) -> Option<Finding> {
