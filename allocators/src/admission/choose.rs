@@ -28,8 +28,7 @@ impl Request<'_> {
         let chooser = chooser.exempt_if(self.is_exempt());
         let mut chooser = match choose {
             Choose::Missing { hints, .. } => chooser.with_hints(hints),
-            Choose::Restricted { share, hints, possibly_held_for, .. } => (chooser.replacing(self.old))
-                .within(share)
+            Choose::Restricted { hints, possibly_held_for, .. } => (chooser.replacing(self.old))
                 .with_hints(hints)
                 .avoiding(possibly_held_for)
                 .trusting(values_of(&service)),

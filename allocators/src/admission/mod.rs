@@ -23,7 +23,7 @@ pub use self::rules::{Enforcer, Exemption, Refusal};
 pub use self::warnings::Warning;
 use crate::plan::{Plan, PriorAllocations};
 use crate::pools::Membership;
-use crate::pools::{Hints, Kind, Policy, Seconds, Share, Shortage, Value, values_of};
+use crate::pools::{Hints, Kind, Policy, Seconds, Shortage, Value, values_of};
 use crate::{AllocationTracker, ServiceKey, missing_values};
 
 type Labels = BTreeMap<String, String>;
@@ -66,8 +66,6 @@ pub enum Choose<'a> {
     /// Only the kinds of value for which kube-apiserver's own choice could break a rule, as a mutating webhook. The server checks whether a
     /// requested value is free, and finds every other error in the Service.
     Restricted {
-        /// The part of the free values to choose from.
-        share: Share,
         /// The values to prefer and to avoid.
         hints: &'a Hints,
         /// For how much longer the server may still hold a value that looks free.

@@ -10,7 +10,7 @@ use service_api::crds::{BandFill, Fill};
 
 use super::parts::Parts;
 use super::segments::{Ranges, Run};
-use super::{Band, Kind, Level, MAX_NAMED_POOLS, Membership, Policy, PoolId, Pools, Seconds, Share, Value};
+use super::{Band, Kind, Level, MAX_NAMED_POOLS, Membership, Policy, PoolId, Pools, Seconds, Value};
 use crate::bands::Bands;
 use crate::ip::bands_of;
 use crate::pick::Interval;
@@ -384,7 +384,7 @@ impl Policy<'_> {
             let is_taken = |value: &&Value| {
                 value.kind() == kind
                     && pools.pool_containing(**value) == Some(id)
-                    && parts.is_in_share(value.kind_and_key().1, ledger, Share::WHOLE)
+                    && parts.is_automatic(value.kind_and_key().1, ledger)
                     && pools.active_reservation(**value, now).is_none()
             };
             let taken: Vec<Value> = values.iter().filter(is_taken).copied().collect();
@@ -392,8 +392,7 @@ impl Policy<'_> {
             let is_filling =
                 |left: u64| !taken.is_empty() && size > 1 && Level::of(size - left, left) != Level::Normal;
             // Most pools have so many unused values that their cool-downs need not be counted.
-            let unused =
-                [Band::Lower, Band::Upper].map(|band| parts.pool_intervals(id, ledger, band, Share::WHOLE));
+            let unused = [Band::Lower, Band::Upper].map(|band| parts.pool_intervals(id, ledger, band));
             let unused = unused.iter().flatten().map(Interval::free).fold(0, u64::saturating_add);
             if !is_filling(unused.saturating_sub(taken.len() as u64)) {
                 return None;

@@ -17,7 +17,7 @@
 //! | --- | --- | --- |
 //! | Read ServicePools and find their errors | [`Pools::new`], [`Pools::outside`] | `define`, `reservations`, `reserving`, `tied`, `coverage`, `overlap` |
 //! | Record allocations, releases and holds | [`Pools::mark_allocated`], [`Pools::mark_released`] | `state`, `parts`, `cooling` |
-//! | Choose the values of a Service | [`Chooser`] | `chooser`, `ports`, `share` |
+//! | Choose the values of a Service | [`Chooser`] | `chooser`, `ports` |
 //! | Check the values that a Service has or requests | [`Policy`] | `policy`, `members` |
 //! | Find the reservations that cannot be honored | [`Policy::blocked_reservations`] | `blocked` |
 //! | Make a Service wait for its pool | [`crate::admission`] | `required` |
@@ -46,7 +46,6 @@ mod required;
 mod reservations;
 mod reserving;
 mod segments;
-mod share;
 mod shared;
 mod state;
 mod status;
@@ -87,7 +86,6 @@ pub use required::{REQUIRE_POOL, UnmetRequirement, required_pool};
 pub(crate) use reservations::is_active;
 pub use reservations::{UnusedCause, UnusedReservation};
 pub use reserving::ListedReservation;
-pub use share::{Share, ShareError};
 pub use state::SCRATCH_NAMESPACE_PREFIX;
 pub(crate) use status::Unlisted;
 pub use tied::have_same_rules;

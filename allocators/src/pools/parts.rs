@@ -4,7 +4,7 @@
 //! of higher priority takes values out of its middle. A part does not record why a value is unavailable.
 //!
 //! A *key* is a value as a number. The lower *band* is the start of a pool's range, which automatic allocation uses last, and the upper
-//! band is the rest. A *share* is the piece of a band from which one of several replicas chooses.
+//! band is the rest.
 //!
 //! A pool's range has bands of its own if it lies inside one range of the cluster. A wider one has the bands of the cluster's ranges, or a
 //! lower band of the pool's `lowerBand` at the start of each. That is decided on each use, so the pools need no update when a range
@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 use super::define::PoolRange;
 use super::segments::{Ranges, Run, Segment};
-use super::{Key, Kind, PoolId, Share};
+use super::{Key, Kind, PoolId};
 use crate::bands::Band;
 use crate::free::FreeSet;
 use crate::pick::Interval;
@@ -49,16 +49,7 @@ struct Part {
 struct Piece<'a> {
     band: Band,
     keys: Range<Key>,
-    /// The keys that are divided into shares.
-    divided: Range<Key>,
     segment: Segment<'a>,
-}
-
-impl Piece<'_> {
-    fn share(&self, share: Share) -> Range<Key> {
-        let (start, end) = share.bounds_within(self.divided.start, self.divided.end);
-        start.max(self.keys.start)..end.min(self.keys.end)
-    }
 }
 
 impl Part {
@@ -86,13 +77,8 @@ impl Part {
                 None => start,
             };
             let boundary = upper_start.clamp(start, end);
-            for (band, keys, own_band) in [
-                (Band::Lower, start..boundary, self.first..self.upper_start),
-                (Band::Upper, boundary..end, self.upper_start..self.end),
-            ] {
-                // A band of the pool's own is divided as a whole, so replicas agree on its shares whatever else overlaps it.
-                let divided = if has_own_bands { own_band } else { keys.clone() };
-                pieces.extend((!keys.is_empty()).then_some(Piece { band, keys, divided, segment }));
+            for (band, keys) in [(Band::Lower, start..boundary), (Band::Upper, boundary..end)] {
+                pieces.extend((!keys.is_empty()).then_some(Piece { band, keys, segment }));
             }
         }
         pieces
@@ -111,9 +97,9 @@ impl Part {
         (self.end - self.first > MAX_SET_SIZE).then_some(key & !MAX_SET_SIZE)
     }
 
-    /// The available values in one replica's share of a piece.
-    fn available(&self, piece: &Piece<'_>, share: Share) -> Option<Interval<'_>> {
-        let Range { start, end } = piece.share(share);
+    /// The available values of a piece.
+    fn available(&self, piece: &Piece<'_>) -> Option<Interval<'_>> {
+        let Range { start, end } = piece.keys;
         let network = self.network_of(start);
         let set = network.and_then(|network| self.unavailable_by_network.get(&network));
         interval(set.unwrap_or(&self.unavailable), network.unwrap_or(self.first), start, end)
@@ -230,10 +216,9 @@ impl Parts {
         self.of_pool(pool).map(|part| (part.first, part.end, &part.unavailable))
     }
 
-    /// Whether a value is in a pool, may be chosen automatically, and is in this share of its band.
-    pub(super) fn is_in_share(&self, key: Key, ranges: &dyn Ranges, share: Share) -> bool {
-        let piece = self.containing(key).and_then(|part| part.piece_at(ranges, key));
-        piece.is_some_and(|piece| piece.share(share).contains(&key))
+    /// Whether a value is in a pool and may be chosen automatically.
+    pub(super) fn is_automatic(&self, key: Key, ranges: &dyn Ranges) -> bool {
+        self.containing(key).is_some_and(|part| part.piece_at(ranges, key).is_some())
     }
 
     /// Records whether a value is unavailable for automatic allocation. Values outside the pools are ignored.
@@ -259,18 +244,12 @@ impl Parts {
     }
 
     /// The available values in one band of a pool. A Service that the pool selects gets its values from these intervals.
-    pub(super) fn pool_intervals(
-        &self,
-        pool: PoolId,
-        ranges: &dyn Ranges,
-        band: Band,
-        share: Share,
-    ) -> Vec<Interval<'_>> {
+    pub(super) fn pool_intervals(&self, pool: PoolId, ranges: &dyn Ranges, band: Band) -> Vec<Interval<'_>> {
         let mut intervals = Vec::new();
         for part in self.of_pool(pool) {
             let pieces = part.all_pieces(ranges);
             let of_band = pieces.iter().filter(|piece| piece.band == band);
-            intervals.extend(of_band.filter_map(|piece| part.available(piece, share)));
+            intervals.extend(of_band.filter_map(|piece| part.available(piece)));
         }
         intervals
     }
@@ -281,19 +260,16 @@ impl Parts {
         ranges: &dyn Ranges,
         segments: &[Segment<'a>],
         is_shared_pool: impl Fn(PoolId) -> bool,
-        share: Share,
     ) -> Vec<Interval<'a>> {
         let mut intervals = Vec::new();
         for &(first, end, allocated) in segments {
-            let (share_start, share_end) = share.bounds_within(first, end);
-            let outside_pools =
-                |start: Key, end: Key| interval(allocated, first, start.max(share_start), end.min(share_end));
+            let outside_pools = |start: Key, end: Key| interval(allocated, first, start, end);
             let mut gap_start = first;
             for part in self.overlapping(first, end) {
                 intervals.extend(outside_pools(gap_start, part.first));
                 if is_shared_pool(part.pool) {
                     let pieces = part.pieces(ranges, first..end);
-                    intervals.extend(pieces.iter().filter_map(|piece| part.available(piece, share)));
+                    intervals.extend(pieces.iter().filter_map(|piece| part.available(piece)));
                 }
                 gap_start = part.end;
             }
@@ -308,7 +284,7 @@ impl Parts {
         let pieces = self.of_pool(pool).flat_map(|part| part.all_pieces(ranges));
         Some(
             pieces
-                .map(|Piece { band, keys, segment, .. }| Run { band, keys, segment, is_usable: true })
+                .map(|Piece { band, keys, segment }| Run { band, keys, segment, is_usable: true })
                 .collect(),
         )
     }

@@ -10,7 +10,7 @@ use service_api::crds::servicepool::MAX_COOLING;
 use service_api::crds::servicepool::{CoolingPort, CoolingValue};
 
 use super::cooling::{PortUse, Release};
-use super::{Band, PoolId, Share};
+use super::{Band, PoolId};
 use super::{Key, Kind, Pools, Seconds, Value};
 use crate::pick::Interval;
 use crate::plan::Allocations;
@@ -86,7 +86,7 @@ impl Pools {
             for (band, free, saved) in
                 [(Band::Lower, values.free[0], saved.lower), (Band::Upper, values.free[1], saved.upper)]
             {
-                let intervals = self.parts.get(&kind)?.pool_intervals(id, allocations, band, Share::WHOLE);
+                let intervals = self.parts.get(&kind)?.pool_intervals(id, allocations, band);
                 let unused =
                     intervals.iter().flat_map(Interval::iter).filter_map(|key| Value::from_key(kind, key));
                 if let Some(stand_ins) = unlisted.stand_ins(unused, free, saved) {

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use clap::Args;
 use service_allocation::webhook::server::SHUTDOWN_DELAY;
 use service_allocators::NodePortRange;
-use service_allocators::pools::{Share, ShareError};
 
 use super::{ConnectionArgs, GoDuration, LoggingArgs, ServingArgs};
 
@@ -19,13 +18,6 @@ pub struct WebhookArgs {
     /// Port for admission requests; 0 picks a free port.
     #[arg(long, env = "SCM_WEBHOOK_PORT", value_name = "PORT", default_value_t = 9443)]
     pub webhook_port: u16,
-    /// Index of this replica, from 0. Optional: it only keeps replicas from picking the same address or port while they cannot write their
-    /// shared Lease.
-    #[arg(long, env = "SCM_REPLICA_INDEX", value_name = "N", default_value_t = 0)]
-    pub replica_index: u32,
-    /// Number of replicas, for --replica-index.
-    #[arg(long, env = "SCM_REPLICAS", value_name = "N", default_value_t = 1)]
-    pub replicas: u32,
     /// The node port range to use while the API server has not named its own. A NodePortRange named `kubernetes` overrides both.
     #[arg(
         long,
@@ -69,11 +61,6 @@ pub struct WebhookArgs {
 }
 
 impl WebhookArgs {
-    /// Returns this replica's share of the free addresses and ports. Replicas use different shares to avoid collisions.
-    pub(crate) fn share(&self) -> Result<Share, ShareError> {
-        Share::new(self.replica_index, self.replicas)
-    }
-
     /// Moves the Service to the pod's namespace, unless a kubeconfig is used, which may point to another cluster.
     pub(super) fn use_pod_namespace(&mut self) {
         let has_kubeconfig = self.kubeconfig.is_some()

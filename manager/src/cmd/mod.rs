@@ -109,9 +109,6 @@ pub(crate) enum CommandError {
     /// `simulate` failed.
     #[error(transparent)]
     Simulate(#[from] simulate::SimulateError),
-    /// `--replica-index` is not valid for `--replicas`.
-    #[error("--replica-index and --replicas: {0}")]
-    Share(#[from] service_allocators::pools::ShareError),
     /// The webhook's two ports are the same.
     #[error("--webhook-port and --secure-port are both {0}; change one of them")]
     SamePort(u16),

@@ -39,7 +39,7 @@ fn certificate_source(args: &WebhookArgs) -> Source {
 /// Serves admission requests until a signal arrives and the shutdown delay has passed.
 pub(super) async fn run(args: WebhookArgs) -> Result<(), CommandError> {
     let verbosity = trace::start(&args.logging, false, None)?;
-    let (share, connection) = (args.share()?, &args.connection);
+    let connection = &args.connection;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     if secure_port != 0 && secure_port == args.webhook_port {
         return Err(CommandError::SamePort(secure_port));
@@ -90,7 +90,7 @@ pub(super) async fn run(args: WebhookArgs) -> Result<(), CommandError> {
         readiness::follow_watches(watches.health().clone(), admin_state.readiness.clone(), &disconnect);
     let admin = tokio::spawn(admin.serve(admin_state, shutdown.child_token()));
     tokio::spawn(admin_certificate.keep_fresh());
-    let webhook = Webhook::new(&Settings { node_ports: args.service_node_port_range, share }, metrics);
+    let webhook = Webhook::new(&Settings { node_ports: args.service_node_port_range }, metrics);
     let failures = Arc::default();
     // Start the watches that fill the ledger, the webhook's cache of allocated addresses and ports.
     let namespace = Some(args.webhook_service.namespace.clone());

@@ -26,7 +26,7 @@ impl<R: Rng> Chooser<'_, R> {
         let kind = wanted.kind();
         let parts = self.pools.parts.get(&kind)?;
         BANDS.into_iter().find_map(|band| {
-            let intervals = parts.pool_intervals(pool, wanted.ranges(), band, self.share);
+            let intervals = parts.pool_intervals(pool, wanted.ranges(), band);
             Value::from_key(kind, pick::uniform(&intervals, skip, self.rng)?)
         })
     }
@@ -46,7 +46,7 @@ impl<R: Rng> Chooser<'_, R> {
         skip.sort_unstable();
         BANDS.into_iter().find_map(|band| {
             let segments = wanted.ranges().band_segments(kind, band);
-            let intervals = parts.shared_intervals(wanted.ranges(), &segments, is_shared_pool, self.share);
+            let intervals = parts.shared_intervals(wanted.ranges(), &segments, is_shared_pool);
             Value::from_key(kind, pick::uniform(&intervals, &skip, self.rng)?)
         })
     }
@@ -67,9 +67,7 @@ impl<R: Rng> Chooser<'_, R> {
             .cooling_in(pool)
             .flat_map(|cooling| cooling.past_cool_down(kind, self.now))
             .chain(no_longer_reserved)
-            .filter(|key| {
-                parts.is_in_share(*key, wanted.ranges(), self.share) && skip.binary_search(key).is_err()
-            })
+            .filter(|key| parts.is_automatic(*key, wanted.ranges()) && skip.binary_search(key).is_err())
             .filter_map(|key| Value::from_key(kind, key))
             .find(|value| {
                 !self.pools.is_held(*value) && wanted.is_free(*value) && self.is_permitted(wanted, *value)

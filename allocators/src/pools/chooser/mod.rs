@@ -34,7 +34,7 @@ use self::hints::NO_HINTS;
 use self::shortage::Failure;
 use self::wanted::Wanted;
 use super::ports::{Fit, ServicePorts};
-use super::{Key, Membership, PoolId, PoolRefusal, Pools, Seconds, Selection, Share, Value};
+use super::{Key, Membership, PoolId, PoolRefusal, Pools, Seconds, Selection, Value};
 use crate::error::{AddressError, ChoiceError};
 use crate::ip::AddressLedger;
 use crate::plan::Source;
@@ -55,7 +55,6 @@ pub struct Chooser<'a, R> {
     service: ServiceKey,
     selection: Selection,
     ports: ServicePorts,
-    share: Share,
     hints: &'a Hints,
     possibly_held_for: &'a dyn Fn(Value) -> Duration,
     /// The requested values that the planner does not check.
@@ -80,7 +79,6 @@ impl<'a, R: Rng> Chooser<'a, R> {
             service: ServiceKey::of(service),
             selection: pools.selection(service.metadata.labels.as_ref(), namespace),
             ports: ServicePorts::of(service),
-            share: Share::WHOLE,
             hints: &NO_HINTS,
             possibly_held_for: &|_| Duration::ZERO,
             trusted: BTreeSet::new(),
@@ -94,12 +92,6 @@ impl<'a, R: Rng> Chooser<'a, R> {
     #[must_use]
     pub fn replacing(self, old: Option<&Service>) -> Self {
         Self { ports: self.ports.replacing(old), ..self }
-    }
-
-    /// Chooses only from one replica's share of the free values, so that several replicas never choose the same value.
-    #[must_use]
-    pub fn within(self, share: Share) -> Self {
-        Self { share, ..self }
     }
 
     /// Takes requests in flight into account.
@@ -174,7 +166,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
             self.record_shortage(shortage);
         }
         let mut chosen = self.choose_from_shared_ranges(wanted, &skip_lists);
-        if chosen.is_none() && self.share == Share::WHOLE && self.selection.is_system(&self.service) {
+        if chosen.is_none() && self.selection.is_system(&self.service) {
             chosen = skip_lists.iter().find_map(|skip| self.free_shared_value(wanted, skip, |_| true));
         }
         if chosen.is_none()
@@ -253,12 +245,10 @@ impl<'a, R: Rng> Chooser<'a, R> {
             && !self.is_for_another_port(wanted.target(), value)
     }
 
-    /// Whether values can be chosen directly from the ranges, because there is only one replica, no pool, and no request in flight to
-    /// consider.
+    /// Whether values can be chosen directly from the ranges, because there is no pool and no request in flight to consider.
     fn is_unrestricted(&self) -> bool {
         let Hints { preferred, avoided, leaked, .. } = self.hints;
-        self.share == Share::WHOLE
-            && self.pools.is_empty()
+        self.pools.is_empty()
             && self.pools.holds.is_empty()
             && preferred.is_empty()
             && avoided.is_empty()

@@ -52,7 +52,6 @@ struct Cluster {
     ledger: Allocations,
     pools: Pools,
     now: Seconds,
-    share: Share,
     rng: StdRng,
     /// Whether the Services keep the label that the pools select.
     is_member: bool,
@@ -64,7 +63,6 @@ impl Cluster {
             ledger: ledger(),
             pools: Pools::new(objects),
             now: 1000,
-            share: Share::WHOLE,
             rng: StdRng::seed_from_u64(5),
             is_member: true,
         }
@@ -74,8 +72,7 @@ impl Cluster {
         if !self.is_member {
             service.metadata.labels = None;
         }
-        let mut source =
-            Chooser::new(&self.pools, service, &BTreeMap::new(), self.now, &mut self.rng).within(self.share);
+        let mut source = Chooser::new(&self.pools, service, &BTreeMap::new(), self.now, &mut self.rng);
         self.ledger.plan_create_from(service, &mut source, PlanOptions::default())
     }
 

@@ -1,7 +1,7 @@
 //! One test for each rule of a pool. A *member* of a pool is a Service that the pool selects.
 //!
 //! The lower *band* is the first part of a pool or range, which automatic allocation uses last. A *cool-down* keeps a released value for
-//! its last Service. A *hold* sets a chosen value aside until its Service is stored. A *share* is one replica's part of the free values.
+//! its last Service. A *hold* sets a chosen value aside until its Service is stored.
 
 use rstest::rstest;
 
@@ -149,48 +149,6 @@ fn create_skips_a_held_value_until_the_hold_expires() {
     cluster.now += 5;
     cluster.pools.advance(cluster.now, &cluster.ledger);
     cluster.create("extra", json!({})).unwrap();
-}
-
-#[rstest]
-#[case(1)]
-#[case(2)]
-#[case(3)]
-#[case(7)]
-fn replicas_with_different_shares_never_choose_the_same_value(#[case] replicas: u32) {
-    let objects = [gold_pool(json!({"coolDownSeconds": 5}))];
-    let mut chosen = std::collections::BTreeSet::new();
-    for index in 0..replicas {
-        for is_member in [true, false] {
-            let mut cluster = Cluster::new(&objects);
-            (cluster.share, cluster.is_member) = (Share::new(index, replicas).unwrap(), is_member);
-            let mut chosen_by_replica = std::collections::BTreeSet::new();
-            for i in 0..300 {
-                let spec = json!({"type": "ClusterIP"});
-                let Ok(service) = cluster.create(&format!("s{i}"), spec) else { break };
-                chosen_by_replica.insert(ip(&service));
-            }
-            if !is_member {
-                continue;
-            }
-            for ip in chosen_by_replica {
-                assert!(chosen.insert(ip.clone()), "{ip} was chosen by two replicas");
-            }
-        }
-    }
-    assert_eq!(chosen.len(), 254, "the shares together are the whole range");
-}
-
-#[test]
-fn replicas_keep_to_their_shares_in_a_cluster_without_pools() {
-    let mut chosen = std::collections::BTreeSet::new();
-    for index in 0..2 {
-        let mut cluster = Cluster::new(&[]);
-        cluster.share = Share::new(index, 2).unwrap();
-        while let Ok(service) = cluster.create(&format!("s{}", chosen.len()), json!({})) {
-            assert!(chosen.insert(port(&service)), "{} was chosen by both replicas", port(&service));
-        }
-    }
-    assert_eq!(chosen.len(), 64, "the shares together are the whole range");
 }
 
 #[test]

@@ -37,9 +37,7 @@ fn the_whole_upper_band_is_used_first(
     let spec = json!({"addresses": [cidr], "nodePorts": [{"firstPort": ports.0, "lastPort": ports.1}], "lowerBand": lower_band});
     let mut cluster = Cluster::new(&[pool("cluster", spec)]);
     let (mut addresses, mut ports) = (BTreeSet::new(), BTreeSet::new());
-    // Two replicas take turns.
     for turn in 0..u32::from(255 - upper_start.0) {
-        cluster.share = Share::new(turn % 2, 2).unwrap();
         let needs_port = turn < (30064 - upper_start.1).unsigned_abs();
         let kind = if needs_port { "NodePort" } else { "ClusterIP" };
         let created = cluster.create(&format!("s{turn}"), json!({"type": kind})).unwrap();

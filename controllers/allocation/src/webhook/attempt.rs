@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use service_allocators::ServiceKey;
-use service_allocators::pools::{Hints, Kind, Seconds, Share, Value, values_of};
+use service_allocators::pools::{Hints, Kind, Seconds, Value, values_of};
 use tokio::time::Instant;
 
 use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
@@ -148,11 +148,10 @@ pub(super) struct Attempt {
     chosen_despite_claims: Vec<Value>,
 }
 
-/// Decides jobs from the cache and claims their values in memory. `share` is the part of the free values that this replica prefers.
+/// Decides jobs from the cache and claims their values in memory.
 pub(super) fn attempt<'a>(
     cache: &mut LedgerCache,
     claims: &mut Claims,
-    share: Share,
     jobs: impl IntoIterator<Item = &'a Job>,
 ) -> Vec<Attempt> {
     let time = Timestamp::now();
@@ -176,7 +175,7 @@ pub(super) fn attempt<'a>(
         .collect();
 
     let decide_and_claim = |job| {
-        let attempt = Attempt::new(job, cache, claims, hints.clone(), share, time);
+        let attempt = Attempt::new(job, cache, claims, hints.clone(), time);
         // A dry run claims nothing, but it fails if another request takes its values meanwhile. So other requests should avoid them.
         cache.releases.mark_used(attempt.decision.chosen.iter().copied());
         if let Some(claim) = &attempt.claim {
@@ -191,14 +190,7 @@ pub(super) fn attempt<'a>(
 }
 
 impl Attempt {
-    fn new(
-        job: &Job,
-        cache: &LedgerCache,
-        claims: &Claims,
-        mut hints: Hints,
-        share: Share,
-        time: Timestamp,
-    ) -> Self {
+    fn new(job: &Job, cache: &LedgerCache, claims: &Claims, mut hints: Hints, time: Timestamp) -> Self {
         let (change, at) = (&*job.change, time.as_millisecond());
         let earlier = job.earlier_claims(claims, cache, at);
         let overtaken = claims.overtaken(&change.key, cache, at);
@@ -235,7 +227,7 @@ impl Attempt {
             } else if is_rejected {
                 input.reject_superseded(job.stage)
             } else {
-                input.decide(job.stage, share, &mut rand::rng())
+                input.decide(job.stage, &mut rand::rng())
             };
         if is_duplicate {
             decision = duplicate::restrict(decision, change, cache, &hints.leaked);

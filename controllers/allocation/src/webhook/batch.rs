@@ -18,7 +18,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
-use service_allocators::pools::{Kind, Share, required_pool};
+use service_allocators::pools::{Kind, required_pool};
 use service_client::error::with_causes;
 use service_client::objects::Stored;
 use service_client::status::request_error_of;
@@ -61,8 +61,6 @@ pub(super) struct Batcher {
     pub(super) lease: String,
     pub(super) namespaces: Api<Stored<Namespace>>,
     pub(super) metrics: WebhookMetrics,
-    /// The share of the free values that this replica prefers while it cannot write the Lease.
-    pub(super) share: Share,
     /// Whether the last write of the Lease failed, so that this replica cannot exchange claims with the others.
     pub(super) is_isolated: bool,
 }
@@ -102,9 +100,8 @@ impl Batcher {
         let jobs: Vec<&Job> = queued.iter().map(|(job, _)| job).collect();
         let earliest = jobs.iter().map(|job| job.deadline).min().unwrap_or_else(|| Instant::now() + API_WAIT);
         let deadline = call_deadline(earliest);
-        let share = if self.is_isolated { self.share } else { Share::WHOLE };
         let (attempts, needs_namespace_labels) = self.ledger.with(|cache| {
-            let attempts = attempt(cache, &mut self.claims.lock(), share, jobs.iter().copied());
+            let attempts = attempt(cache, &mut self.claims.lock(), jobs.iter().copied());
             (attempts, cache.pool_state().selects_namespaces())
         });
         // Any namespace may require a pool, even if there is none yet.

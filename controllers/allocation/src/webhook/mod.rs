@@ -37,7 +37,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use service_allocators::pools::{Hints, Seconds, Share};
+use service_allocators::pools::{Hints, Seconds};
 use service_allocators::{NodePortRange, PortSharing, ServiceKey};
 use service_api::names::dns_label;
 use tokio::time::Instant;
@@ -62,8 +62,6 @@ const RESPONSE_LIFETIME: Seconds = 5;
 pub struct Settings {
     /// The node port range, unless the API server's answer or a NodePortRange named `kubernetes` replaces it.
     pub node_ports: NodePortRange,
-    /// While the Lease cannot be written, each replica prefers its own share of the free values. This is the share of this replica.
-    pub share: Share,
 }
 
 /// The webhook's state: its cache, its claims and its recent responses. Clones share it, and a [`Replica`] serves it.
@@ -73,13 +71,12 @@ pub struct Webhook {
     /// When both locks are needed, lock the ledger first and the claims second.
     claims: Arc<Mutex<Claims>>,
     responses: Arc<Mutex<RecentResponses>>,
-    share: Share,
     metrics: WebhookMetrics,
 }
 
 impl std::fmt::Debug for Webhook {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Webhook").field("share", &self.share).finish_non_exhaustive()
+        f.debug_struct("Webhook").finish_non_exhaustive()
     }
 }
 
@@ -89,7 +86,7 @@ impl Webhook {
         let ledger = Ledger::new(settings.node_ports, PortSharing::WithinService, |_: Changes| {}).muted();
         ledger.with(|cache| cache.set_mode(Mode::Admit));
         let claims = Arc::new(Mutex::new(Claims::new(rand::random())));
-        Self { ledger, claims, responses: Arc::default(), share: settings.share, metrics }
+        Self { ledger, claims, responses: Arc::default(), metrics }
     }
 
     /// Its cache.

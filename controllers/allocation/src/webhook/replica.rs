@@ -80,7 +80,6 @@ impl Replica {
             lease: lease.to_owned(),
             namespaces: Api::all(client.clone()),
             metrics: webhook.metrics.clone(),
-            share: webhook.share,
             is_isolated: false,
         };
         (Self { webhook, client, namespace: namespace.into(), confirmer, queue }, batcher.run(jobs))

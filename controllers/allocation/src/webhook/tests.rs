@@ -25,8 +25,8 @@ const OWN_NAMESPACE: &str = "netplane";
 /// A webhook whose cache has one range and one pool: 10.96.0.128/28 and the ports 31000 to 31009 for the
 /// namespaces of the team "gold", such as `shop`. The fields in `pool` override those of the pool's spec.
 #[allow(clippy::needless_pass_by_value)] // `json!` returns an owned value
-fn webhook(share: Share, pool: Value) -> Webhook {
-    let settings = Settings { node_ports: "30000-32767".parse().unwrap(), share };
+fn webhook(pool: Value) -> Webhook {
+    let settings = Settings { node_ports: "30000-32767".parse().unwrap() };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let mut spec = json!({
         "addresses": ["10.96.0.128/28"], "nodePorts": [{"firstPort": 31000, "lastPort": 31009}],
@@ -71,9 +71,8 @@ fn decide_from_cache(webhook: &Webhook, request: &Request) -> Decision {
         (Some(decision), _) => decision,
         (None, Subject::Change(change)) if !webhook.is_trivial(request.stage, change) => {
             let job = Job::new(request.stage, Arc::clone(change), request.arrived);
-            let mut attempts = webhook
-                .ledger
-                .with(|cache| attempt::attempt(cache, &mut webhook.claims.lock(), webhook.share, [&job]));
+            let mut attempts =
+                webhook.ledger.with(|cache| attempt::attempt(cache, &mut webhook.claims.lock(), [&job]));
             attempts.remove(0).decision
         }
         (None, Subject::Undecodable { key, is_system, error }) => {
@@ -108,7 +107,7 @@ fn patched(object: &Value, response: &Value) -> Value {
 
 #[test]
 fn mutate_chooses_from_the_pool_that_selects_the_service() {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     let new = service(
         "shop",
         &json!({
@@ -134,7 +133,7 @@ fn mutate_chooses_from_the_pool_that_selects_the_service() {
 #[case("10.96.00.130")]
 #[case("::ffff:10.96.0.130")]
 fn an_exclusive_pool_applies_to_every_spelling_of_an_address(#[case] address: &str) {
-    let webhook = webhook(Share::WHOLE, json!({"exclusive": true}));
+    let webhook = webhook(json!({"exclusive": true}));
     for spec in [json!({"clusterIP": address}), json!({"clusterIP": address, "clusterIPs": [address]})] {
         assert_eq!(
             respond(&webhook, Stage::Mutate, &admission_review("1", &service("other", &spec), None))["allowed"],
@@ -151,7 +150,7 @@ async fn a_recently_released_port_is_avoided_unless_no_other_port_is_free() {
     let new = service("shop", &json!({"type": "NodePort"}));
     // The choice is random, so the pool of ten ports is tried 100 times. In the final run, the pool has only the released port.
     for last in [31009; 100].into_iter().chain([31000]) {
-        let webhook = webhook(Share::WHOLE, json!({"nodePorts": [{"firstPort": 31000, "lastPort": last}]}));
+        let webhook = webhook(json!({"nodePorts": [{"firstPort": 31000, "lastPort": last}]}));
         webhook.ledger.with(|cache| {
             cache.releases.note_release_by_service(service_allocators::pools::Value::Port(31000), 1);
         });
@@ -167,7 +166,7 @@ async fn a_recently_released_port_is_avoided_unless_no_other_port_is_free() {
 #[case::allocated("10.96.0.5", false)]
 #[case::out_of_range("10.1.1.1", false)]
 fn a_second_address_is_chosen_only_if_the_first_is_available(#[case] first: &str, #[case] chosen: bool) {
-    let webhook = webhook(Share::WHOLE, json!({"addresses": ["fd00::100/124"]}));
+    let webhook = webhook(json!({"addresses": ["fd00::100/124"]}));
     webhook.ledger.with(|cache| {
         let cidr =
             json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/16", "fd00::/112"]}});
@@ -183,7 +182,7 @@ fn a_second_address_is_chosen_only_if_the_first_is_available(#[case] first: &str
 
 #[test]
 fn the_node_port_range_flag_applies_while_the_default_range_is_terminating() {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     let metadata = json!({"name": "kubernetes", "deletionTimestamp": "2026-01-01T00:00:00Z"});
     let range = json!({"metadata": metadata, "spec": {"firstPort": 20000, "lastPort": 60000}});
     webhook.ledger.with(|cache| cache.set_port_range(&serde_json::from_value(range).unwrap()));
@@ -197,7 +196,7 @@ fn an_address_in_no_range_gets_a_warning_that_lists_the_ranges() {
     let new = service("other", &json!({"clusterIP": "10.1.1.1"}));
     let warning = "10.1.1.1 is not a usable address of any ServiceCIDR; usable ranges: 10.96.0.0/16";
     assert_eq!(
-        respond(&webhook(Share::WHOLE, json!({})), Stage::Mutate, &admission_review("1", &new, None)),
+        respond(&webhook(json!({})), Stage::Mutate, &admission_review("1", &new, None)),
         json!({"uid": "1", "allowed": true, "warnings": [warning]})
     );
 }
@@ -212,7 +211,7 @@ fn a_service_that_needs_no_value_from_a_pool_is_admitted_unchanged(
     #[case] namespace: &str,
     #[case] spec: Value,
 ) {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     let new = service(namespace, &spec);
     for stage in [Stage::Mutate, Stage::Validate] {
         assert_eq!(
@@ -224,7 +223,7 @@ fn a_service_that_needs_no_value_from_a_pool_is_admitted_unchanged(
 
 #[test]
 fn an_undecodable_service_is_admitted_only_if_there_are_no_rules() {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     let review = admission_review("1", &service("shop", &json!({"ports": 7})), None);
     for stage in [Stage::Mutate, Stage::Validate] {
         let response = respond(&webhook, stage, &review);
@@ -237,7 +236,7 @@ fn an_undecodable_service_is_admitted_only_if_there_are_no_rules() {
 
 #[test]
 fn mutate_admits_other_resources_and_operations() {
-    let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
+    let webhook = webhook(json!({"fallback": "Forbidden"}));
     let new = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
     let mut status = admission_review("1", &new, Some(&new));
     status["request"]["subResource"] = json!("status");
@@ -253,7 +252,7 @@ fn mutate_admits_other_resources_and_operations() {
 
 #[test]
 fn a_value_that_a_pool_forbids_is_rejected() {
-    let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "exclusive": true}));
+    let webhook = webhook(json!({"fallback": "Forbidden", "exclusive": true}));
     let outside = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
     let inside = service("other", &json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}));
     for (service, text) in [(outside, "outside of ServicePool gold"), (inside, "exclusive to other Services")]
@@ -281,7 +280,7 @@ fn a_value_that_a_pool_forbids_is_rejected() {
 
 #[test]
 fn a_service_created_during_an_outage_keeps_its_values() {
-    let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
+    let webhook = webhook(json!({"fallback": "Forbidden"}));
     let ports =
         |node_port: i32| json!([{"port": 80, "protocol": "TCP", "targetPort": 80, "nodePort": node_port}]);
     let spec = json!({"type": "NodePort", "clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"], "ports": ports(30080)});
@@ -299,7 +298,7 @@ fn a_service_created_during_an_outage_keeps_its_values() {
 
 #[test]
 fn a_full_pool_is_reported() {
-    let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "nodePorts": []}));
+    let webhook = webhook(json!({"fallback": "Forbidden", "nodePorts": []}));
     for i in 0..16 {
         let new = service("shop", &json!({}));
         assert_eq!(
@@ -317,7 +316,7 @@ fn a_full_pool_is_reported() {
 
 #[test]
 fn a_repeated_request_gets_the_same_values_and_a_new_one_gets_others() {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     let new = service("shop", &json!({}));
     let first = respond(&webhook, Stage::Mutate, &admission_review("1", &new, None));
     assert_eq!(respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)), first);
@@ -338,7 +337,7 @@ fn a_repeated_request_gets_the_same_values_and_a_new_one_gets_others() {
 /// Another webhook changes the Service after our webhook changed it, and the API server calls our webhook again with both changes.
 #[test]
 fn a_reinvocation_fills_in_new_fields_and_keeps_the_chosen_values() {
-    let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
+    let webhook = webhook(json!({"fallback": "Forbidden"}));
     let new = service("shop", &json!({}));
     let mut mutated_by_both =
         patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)));
@@ -366,7 +365,7 @@ fn a_reinvocation_fills_in_new_fields_and_keeps_the_chosen_values() {
 fn another_replica_withdraws_only_the_values_that_the_webhook_chose() {
     let ports = json!([{"name": "a", "port": 80, "nodePort": 31000}, {"name": "b", "port": 81}]);
     let new = service("shop", &json!({"type": "LoadBalancer", "ports": ports}));
-    let [first, second] = [(); 2].map(|()| webhook(Share::WHOLE, json!({})));
+    let [first, second] = [(); 2].map(|()| webhook(json!({})));
     let mut object = patched(&new, &respond(&first, Stage::Mutate, &admission_review("1", &new, None)));
     let address = object["spec"]["clusterIP"].clone();
     object["spec"]["allocateLoadBalancerNodePorts"] = json!(false);
@@ -381,7 +380,7 @@ fn another_replica_withdraws_only_the_values_that_the_webhook_chose() {
 
 #[test]
 fn a_dry_run_claims_no_values() {
-    let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "nodePorts": []}));
+    let webhook = webhook(json!({"fallback": "Forbidden", "nodePorts": []}));
     for i in 0..100 {
         let mut admission_review = admission_review(&format!("d{i}"), &service("shop", &json!({})), None);
         admission_review["request"]["dryRun"] = json!(true);
@@ -391,24 +390,8 @@ fn a_dry_run_claims_no_values() {
 }
 
 #[test]
-fn two_replicas_never_choose_the_same_value() {
-    let mut seen = std::collections::BTreeSet::new();
-    for index in 0..2 {
-        let webhook =
-            webhook(Share::new(index, 2).unwrap(), json!({"fallback": "Forbidden", "nodePorts": []}));
-        for i in 0..8 {
-            let new = service("shop", &json!({}));
-            let response = respond(&webhook, Stage::Mutate, &admission_review(&i.to_string(), &new, None));
-            let ip = patched(&new, &response)["spec"]["clusterIP"].as_str().unwrap().to_owned();
-            assert!(seen.insert(ip));
-        }
-    }
-    assert_eq!(seen.len(), 16);
-}
-
-#[test]
 fn an_update_gets_the_values_that_it_newly_needs() {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     let old = service("shop", &json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}));
     let mut new = old.clone();
     new["spec"]["type"] = json!("NodePort");
@@ -423,7 +406,7 @@ fn an_update_gets_the_values_that_it_newly_needs() {
 
 #[test]
 fn a_service_stored_without_ip_families_gets_a_node_port_from_its_pool() {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     let old = service("shop", &json!({"clusterIP": "10.96.0.130"}));
     let new = service("shop", &json!({"clusterIP": "10.96.0.130", "type": "NodePort"}));
     let after = patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, Some(&old))));
@@ -432,7 +415,7 @@ fn a_service_stored_without_ip_families_gets_a_node_port_from_its_pool() {
 
 #[test]
 fn mutate_skips_addresses_that_are_already_allocated() {
-    let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "addresses": ["10.96.0.128/30"]}));
+    let webhook = webhook(json!({"fallback": "Forbidden", "addresses": ["10.96.0.128/30"]}));
     webhook.ledger.with(|cache| {
         for ip in ["10.96.0.128", "10.96.0.130"] {
             cache.tracker.set_address(ip, 0);
@@ -495,7 +478,7 @@ fn server_without_crds() -> kube::Client {
 
 #[tokio::test(start_paused = true)]
 async fn the_cache_syncs_without_the_crds() {
-    let settings = Settings { node_ports: "30000-32767".parse().unwrap(), share: Share::WHOLE };
+    let settings = Settings { node_ports: "30000-32767".parse().unwrap() };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let shutdown = tokio_util::sync::CancellationToken::new();
     let (client, metrics) = (server_without_crds(), WatchMetrics::default());
@@ -515,7 +498,7 @@ async fn the_cache_syncs_without_the_crds() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_is_not_ready_until_the_cache_is_synced() {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     webhook.ledger.with(|cache| cache.kinds.expect_list("services"));
     let (replica, _batcher) = Replica::new(webhook, server_without_crds(), "default", "webhook");
     let body = admission_review("1", &service("shop", &json!({})), None).to_string();
@@ -534,7 +517,7 @@ async fn a_new_replica_starts_from_the_resource_versions_of_its_lists() {
         let list = json!({"metadata": {"resourceVersion": "50"}, "items": []});
         http::Response::builder().body(kube::client::Body::from(list.to_string().into_bytes()))
     });
-    let (webhook, client) = (webhook(Share::WHOLE, json!({})), kube::Client::new(server, "default"));
+    let (webhook, client) = (webhook(json!({})), kube::Client::new(server, "default"));
     let (metrics, failures, shutdown) = Default::default();
     let (listed, watches) = watch_cluster(&client, &webhook.ledger, None, metrics, failures, shutdown);
     listed.run_until_cancelled(watches).await;
@@ -554,7 +537,7 @@ fn job_with_distant_deadline(new: &Value, old: Option<&Value>) -> Job {
 /// Decides an update that changes the Service's type to NodePort. For each earlier update of the Service, `earlier` has the port that
 /// the update claimed, and the age of that claim in milliseconds.
 fn attempt_update_after_claims(namespace: &str, earlier: &[(u16, i64)]) -> attempt::Attempt {
-    let webhook = webhook(Share::WHOLE, json!({"exclusive": true}));
+    let webhook = webhook(json!({"exclusive": true}));
     let old = service(namespace, &json!({"clusterIP": "10.96.1.1"}));
     let new = service(namespace, &json!({"clusterIP": "10.96.1.1", "type": "NodePort"}));
     let job = job_with_distant_deadline(&new, Some(&old));
@@ -563,7 +546,7 @@ fn attempt_update_after_claims(namespace: &str, earlier: &[(u16, i64)]) -> attem
         let at = Timestamp::now().as_millisecond() - age;
         claims.add(Claim::parse(&format!("{at} 0 0 {namespace}/web {port} base=1")).unwrap());
     }
-    webhook.ledger.with(|cache| attempt::attempt(cache, &mut claims, Share::WHOLE, [&job]).remove(0))
+    webhook.ledger.with(|cache| attempt::attempt(cache, &mut claims, [&job]).remove(0))
 }
 
 /// This negative age dates a claim in the near future. Such a claim counts as brand new, however slowly the test runs.
@@ -590,7 +573,7 @@ fn outside_the_pools_concurrent_updates_neither_wait_nor_share_a_port() {
 /// A loop of denied updates leaves many apparent leaks, and one of them could expire during every exchange of claims.
 #[test]
 fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
-    let webhook = webhook(Share::WHOLE, json!({}));
+    let webhook = webhook(json!({}));
     let job = job_with_distant_deadline(&service("shop", &json!({"type": "NodePort"})), None);
     let late = Job { deadline: job.arrived, ..job.clone() };
     let now = Timestamp::now().as_millisecond();
@@ -600,7 +583,7 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
         cache.releases.seen.services = 2;
         let mut claims = Claims::new(1);
         claims.add(leak.clone());
-        let attempt = attempt::attempt(cache, &mut claims, Share::WHOLE, [&job]).remove(0);
+        let attempt = attempt::attempt(cache, &mut claims, [&job]).remove(0);
         claims.withdraw(attempt.claim.as_ref().unwrap());
 
         let expired = now + 300_000;
@@ -621,7 +604,7 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
 fn mutate_warns_if_a_reserved_node_port_could_go_to_several_ports() {
     let reservations = json!([{"nodePort": 31003, "namespace": "shop", "name": "web"}]);
     let ports = json!([{"name": "admin", "port": 8443}, {"name": "https", "port": 443}]);
-    let webhook = webhook(Share::WHOLE, json!({"reservations": reservations}));
+    let webhook = webhook(json!({"reservations": reservations}));
     let new = service("shop", &json!({"type": "NodePort", "ports": ports}));
     let response = respond(&webhook, Stage::Mutate, &admission_review("1", &new, None));
     assert_eq!(patched(&new, &response)["spec"]["ports"][0]["nodePort"], 31003);
@@ -636,7 +619,7 @@ fn a_system_service_falls_back_from_a_full_pool_but_avoids_exclusive_values(
     #[values("kube-system", OWN_NAMESPACE)] namespace: &str,
 ) {
     let pool = json!({"namespaceSelector": null, "fallback": "Forbidden", "nodePorts": [{"firstPort": 31000, "lastPort": 31000}]});
-    let webhook = webhook(Share::WHOLE, pool);
+    let webhook = webhook(pool);
     let spec = json!({"serviceSelector": {"matchLabels": {"a": "b"}}, "exclusive": true, "nodePorts": [{"firstPort": 30001, "lastPort": 32767}], "priority": -1});
     webhook.ledger.with(|cache| {
         cache

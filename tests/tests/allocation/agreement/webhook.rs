@@ -11,7 +11,6 @@ use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use service_allocation::ledger::watch_cluster;
 use service_allocation::webhook::{Replica, Settings, Stage, Webhook, WebhookMetrics};
-use service_allocators::pools::Share;
 use service_allocators::{Allocations, ClusterFamilies, Family, PlanOptions, PortLedger, PortSharing};
 use service_api::service;
 use service_controller::report::metrics::WatchMetrics;
@@ -22,7 +21,7 @@ use super::outcome::{Response, decode};
 use super::script::Request;
 
 pub(super) async fn admit(lab: &Lab, request: &Request, own_namespace: &str) -> Response {
-    let settings = Settings { node_ports: lab.ports.parse().unwrap(), share: Share::WHOLE };
+    let settings = Settings { node_ports: lab.ports.parse().unwrap() };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let (client, shutdown) = (lab.client(), CancellationToken::new());
     let (listed, watches) = watch_cluster(

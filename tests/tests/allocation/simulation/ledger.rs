@@ -20,7 +20,6 @@ use serde_json::{Value, json};
 use service_allocation as allocation;
 use service_allocation::ledger;
 use service_allocation::webhook::{self, Replica, Stage, Webhook, WebhookMetrics};
-use service_allocators::pools::Share;
 use service_controller::controller::ControllerId;
 use service_controller::report::metrics::WatchMetrics;
 use service_controller_manager::controllers as runtime;
@@ -188,7 +187,7 @@ async fn run_webhook(start: Start, replicas: Replicas) {
     let Start { name, client, shutdown, .. } = start;
     let mut registry = prometheus_client::registry::Registry::default();
     let (metrics, watches) = (WebhookMetrics::register(&mut registry), WatchMetrics::register(&mut registry));
-    let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap(), share: Share::WHOLE };
+    let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap() };
     let webhook = Webhook::new(&settings, metrics);
     let (_, watching) =
         ledger::watch_cluster(&client, webhook.ledger(), None, watches, Arc::default(), shutdown);

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use rand::Rng;
 use service_allocators::admission::{Admitted, Choose, Refusal, Request, Warning, admit};
-use service_allocators::pools::{Allocated, Hints, Seconds, Share, Value};
+use service_allocators::pools::{Allocated, Hints, Seconds, Value};
 
 pub(super) use self::wait_reason::WaitReason;
 use super::review::{Change, Stage, Verdict};
@@ -126,10 +126,10 @@ impl Input<'_> {
         }
     }
 
-    /// Decides the request at this stage. `share` is the part of the free values that this replica prefers.
-    pub(super) fn decide(&self, stage: Stage, share: Share, rng: &mut impl Rng) -> Decision {
+    /// Decides the request at this stage.
+    pub(super) fn decide(&self, stage: Stage, rng: &mut impl Rng) -> Decision {
         match stage {
-            Stage::Mutate => self.mutate(share, rng),
+            Stage::Mutate => self.mutate(rng),
             Stage::Validate => self.validate(rng),
         }
     }
@@ -163,23 +163,15 @@ impl Input<'_> {
         admit(&request, choose, rng)
     }
 
-    fn mutate(&self, share: Share, rng: &mut impl Rng) -> Decision {
+    fn mutate(&self, rng: &mut impl Rng) -> Decision {
         let possibly_held_for = &|value| self.cache.releases.possibly_held_for(value);
-        let choose = Choose::Restricted {
-            share,
-            hints: self.hints,
-            possibly_held_for,
-            is_dry_run: self.change.dry_run,
-        };
+        let choose =
+            Choose::Restricted { hints: self.hints, possibly_held_for, is_dry_run: self.change.dry_run };
         let mut decision = match self.admit(choose, rng) {
             Ok(admitted) => self.respond_with(&admitted),
             Err(refusal @ Refusal::NoFreeValue { .. }) => Decision::reject(&refusal),
             Err(refusal) => return Decision::reject(&refusal),
         };
-        if decision.wait_reason.is_some() && share != Share::WHOLE {
-            // This replica's share may be full although the pool is not.
-            return self.mutate(Share::WHOLE, rng);
-        }
         decision.wait_reason = decision.wait_reason.max(self.wait_reason_for_request());
         decision
     }
