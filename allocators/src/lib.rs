@@ -105,6 +105,7 @@ pub mod plan;
 pub mod pools;
 pub mod port;
 pub mod prefix;
+mod random;
 pub mod ranges;
 mod refusal;
 mod segments;
@@ -120,6 +121,7 @@ pub use live::AllocationTracker;
 pub use plan::{Allocations, Plan, PlanOptions, PortClaim};
 pub use port::{NodePortRange, PortError, PortLedger, PortRanges, PortSharing, Protocols};
 pub use prefix::{Family, ServicePrefix};
+pub use random::Random;
 pub use service_key::{OtherService, ServiceKey};
 pub use spec::{MissingValue, missing_values, non_canonical_addresses};
 

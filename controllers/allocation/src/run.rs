@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use service_allocators::{NodePortRange, PortSharing};
+use service_allocators::{NodePortRange, PortSharing, Random};
 use service_controller::controller::ControllerId;
 use service_controller::startup::Runtime;
 use tokio::task::JoinError;
@@ -25,7 +25,7 @@ use crate::writes::Server;
 const CONCURRENCY: usize = 32;
 
 /// How the controllers of the ledger run. They take their client, election, metrics and listeners from their [`Runtime`].
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Settings {
     /// The enabled controllers.
     pub controllers: BTreeSet<ControllerId>,
@@ -42,6 +42,23 @@ pub struct Settings {
     pub protect: bool,
     /// The metrics of the ledger's usage.
     pub gauges: Gauges,
+    /// The generator with which free addresses and ports are chosen.
+    pub random: Random,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            controllers: BTreeSet::new(),
+            node_ports: NodePortRange::default(),
+            own_namespace: None,
+            sharing: PortSharing::default(),
+            repair: Repair::default(),
+            protect: false,
+            gauges: Gauges::default(),
+            random: Random::new(rand::random),
+        }
+    }
 }
 
 /// The ledger, its watches, and the controllers that use it. The controllers run only while this replica is the leader.
@@ -125,8 +142,13 @@ fn add_controllers(runtime: &mut Runtime, settings: &Settings, ledger: &Ledger) 
             let reporting = AUDITS
                 .into_iter()
                 .filter(|audit| settings.controllers.contains(audit) && repair != Repair::Off);
-            let allocation =
-                AllocationController::new(server, ledger, Arc::clone(&queue), reporting.collect());
+            let allocation = AllocationController::new(
+                server,
+                ledger,
+                Arc::clone(&queue),
+                reporting.collect(),
+                settings.random.clone(),
+            );
             runtime.add_controller(queue, Arc::new(allocation));
         } else if AUDITS.contains(&controller) {
             ledger.with(LedgerCache::start_logging_values);

@@ -12,7 +12,7 @@ use axum::Router;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use rustls::ServerConfig;
-use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
+use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing, Random};
 use service_tls::server::{Options, serve};
 use service_tls::{CertificateAuthority, TlsError, write_private};
 use tokio::net::TcpListener;
@@ -76,6 +76,8 @@ pub struct LabConfig {
     pub port_sharing: PortSharing,
     /// The component that allocates the addresses and ports of Services.
     pub allocation: Allocation,
+    /// The generator with which free addresses and ports are chosen.
+    pub random: Random,
     /// The directory for the objects and the CA. If it is `None`, both are kept in memory.
     pub data_dir: Option<PathBuf>,
     /// The bearer token. If it is `None`, a random one is generated.
@@ -102,6 +104,7 @@ impl LabConfig {
             resume_node_ports: false,
             port_sharing: PortSharing::default(),
             allocation: Allocation::default(),
+            random: Random::new(rand::random),
             data_dir: None,
             token: None,
             controllers: Controllers::ALL,
@@ -147,6 +150,7 @@ fn open(config: &mut LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildErro
     let ports = PortLedger::new(config.node_ports, config.port_sharing);
     let mut index = LabIndex::new(&registry, families(config), ports);
     index.services.allocation = config.allocation;
+    index.services.random = config.random.clone();
     let mut options = StoreOptions::in_memory(registry.storage_names());
     options.data_dir.clone_from(&config.data_dir);
     let store = Store::open(&options, index)?;

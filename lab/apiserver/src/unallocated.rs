@@ -126,7 +126,7 @@ fn state_of(api: &Api, stored: &Stored) -> State {
     let Ok(service) = serde_json::from_slice::<Service>(&stored.body) else { return State::NothingToDo };
     let result = api.store.read(|view| {
         let namespace = api.registry.id("", "namespaces").and_then(|id| view.get(id, "", &stored.namespace));
-        service_admission::choose_missing(&view.index().services.live, namespace.map(AsRef::as_ref), &service)
+        service_admission::choose_missing(&view.index().services, namespace.map(AsRef::as_ref), &service)
     });
     match result {
         _ if service.metadata.deletion_timestamp.is_some() => State::NothingToDo,

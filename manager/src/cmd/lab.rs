@@ -266,6 +266,7 @@ fn config(args: &LabArgs, token: Option<String>, kubeconfig: PathBuf) -> LabConf
         },
         event_ttl: args.event_ttl.0,
         kubeconfig: Some(kubeconfig),
+        ..LabConfig::local()
     }
 }
 

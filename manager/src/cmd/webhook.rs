@@ -90,7 +90,8 @@ pub(super) async fn run(args: WebhookArgs) -> Result<(), CommandError> {
         readiness::follow_watches(watches.health().clone(), admin_state.readiness.clone(), &disconnect);
     let admin = tokio::spawn(admin.serve(admin_state, shutdown.child_token()));
     tokio::spawn(admin_certificate.keep_fresh());
-    let webhook = Webhook::new(&Settings { node_ports: args.service_node_port_range }, metrics);
+    let settings = Settings { node_ports: args.service_node_port_range, ..Settings::default() };
+    let webhook = Webhook::new(&settings, metrics);
     let failures = Arc::default();
     // Start the watches that fill the ledger, the webhook's cache of allocated addresses and ports.
     let namespace = Some(args.webhook_service.namespace.clone());

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
-use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
+use service_allocators::{Random, ServiceKey};
 use service_client::api::RequestError;
 use service_client::cause::Cause;
 use service_client::text::Uid;
@@ -43,6 +43,7 @@ pub(crate) struct AllocationController {
     audits: BTreeSet<ControllerId>,
     /// For each Service whose last patch was rejected, its UID and its history of rejections.
     rejections: Mutex<HashMap<ServiceKey, (Uid, Rejections)>>,
+    random: Random,
 }
 
 impl Reconciler for AllocationController {
@@ -67,8 +68,9 @@ impl AllocationController {
         ledger: Ledger,
         queue: Arc<WorkQueue>,
         audits: BTreeSet<ControllerId>,
+        random: Random,
     ) -> Self {
-        Self { server, ledger, queue, audits, rejections: Mutex::default() }
+        Self { server, ledger, queue, audits, rejections: Mutex::default(), random }
     }
 
     /// Plans and applies the writes for a Service. A write that loses a race corrects the cache, and the next plan starts from the
@@ -100,7 +102,7 @@ impl AllocationController {
         let now = now();
         self.ledger.with(|cache| {
             let rejected = cache.service(key).map(|service| self.rejected_values(key, &service.uid));
-            let plan = plan::decide(cache, key, &rejected.unwrap_or_default(), now, &mut rand::rng());
+            let plan = plan::decide(cache, key, &rejected.unwrap_or_default(), now, &mut self.random.clone());
             for desired in &plan.creates {
                 cache.set_record(desired.assumed(now), now);
             }
@@ -176,7 +178,7 @@ impl AllocationController {
     /// Enqueues the Services that need a write, have a problem or wait for a record.
     fn services_needing_work(&self, event: Event) -> Vec<WorkItem<ObjectName>> {
         services_where(&self.ledger, event, |cache, key| {
-            let plan = plan::decide(cache, key, &[], now(), &mut rand::rng());
+            let plan = plan::decide(cache, key, &[], now(), &mut self.random.clone());
             plan.has_writes() || plan.unmatched_ties.is_some() || retry_after(&plan).is_some()
         })
     }

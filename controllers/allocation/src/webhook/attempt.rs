@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use rand::Rng;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Hints, Kind, Seconds, Value, values_of};
 use tokio::time::Instant;
@@ -153,6 +154,7 @@ pub(super) fn attempt<'a>(
     cache: &mut LedgerCache,
     claims: &mut Claims,
     jobs: impl IntoIterator<Item = &'a Job>,
+    rng: &mut impl Rng,
 ) -> Vec<Attempt> {
     let time = Timestamp::now();
     let at = time.as_millisecond();
@@ -175,7 +177,7 @@ pub(super) fn attempt<'a>(
         .collect();
 
     let decide_and_claim = |job| {
-        let attempt = Attempt::new(job, cache, claims, hints.clone(), time);
+        let attempt = Attempt::new(job, cache, claims, hints.clone(), time, rng);
         // A dry run claims nothing, but it fails if another request takes its values meanwhile. So other requests should avoid them.
         cache.releases.mark_used(attempt.decision.chosen.iter().copied());
         if let Some(claim) = &attempt.claim {
@@ -190,7 +192,14 @@ pub(super) fn attempt<'a>(
 }
 
 impl Attempt {
-    fn new(job: &Job, cache: &LedgerCache, claims: &Claims, mut hints: Hints, time: Timestamp) -> Self {
+    fn new(
+        job: &Job,
+        cache: &LedgerCache,
+        claims: &Claims,
+        mut hints: Hints,
+        time: Timestamp,
+        rng: &mut impl Rng,
+    ) -> Self {
         let (change, at) = (&*job.change, time.as_millisecond());
         let earlier = job.earlier_claims(claims, cache, at);
         let overtaken = claims.overtaken(&change.key, cache, at);
@@ -227,7 +236,7 @@ impl Attempt {
             } else if is_rejected {
                 input.reject_superseded(job.stage)
             } else {
-                input.decide(job.stage, &mut rand::rng())
+                input.decide(job.stage, rng)
             };
         if is_duplicate {
             decision = duplicate::restrict(decision, change, cache, &hints.leaked);

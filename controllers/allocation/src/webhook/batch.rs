@@ -18,6 +18,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
+use service_allocators::Random;
 use service_allocators::pools::{Kind, required_pool};
 use service_client::error::with_causes;
 use service_client::objects::Stored;
@@ -61,6 +62,7 @@ pub(super) struct Batcher {
     pub(super) lease: String,
     pub(super) namespaces: Api<Stored<Namespace>>,
     pub(super) metrics: WebhookMetrics,
+    pub(super) random: Random,
     /// Whether the last write of the Lease failed, so that this replica cannot exchange claims with the others.
     pub(super) is_isolated: bool,
 }
@@ -101,7 +103,7 @@ impl Batcher {
         let earliest = jobs.iter().map(|job| job.deadline).min().unwrap_or_else(|| Instant::now() + API_WAIT);
         let deadline = call_deadline(earliest);
         let (attempts, needs_namespace_labels) = self.ledger.with(|cache| {
-            let attempts = attempt(cache, &mut self.claims.lock(), jobs.iter().copied());
+            let attempts = attempt(cache, &mut self.claims.lock(), jobs.iter().copied(), &mut self.random);
             (attempts, cache.pool_state().selects_namespaces())
         });
         // Any namespace may require a pool, even if there is none yet.

@@ -38,7 +38,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use service_allocators::pools::{Hints, Seconds};
-use service_allocators::{NodePortRange, PortSharing, ServiceKey};
+use service_allocators::{NodePortRange, PortSharing, Random, ServiceKey};
 use service_api::names::dns_label;
 use tokio::time::Instant;
 
@@ -62,6 +62,14 @@ const RESPONSE_LIFETIME: Seconds = 5;
 pub struct Settings {
     /// The node port range, unless the API server's answer or a NodePortRange named `kubernetes` replaces it.
     pub node_ports: NodePortRange,
+    /// The generator with which free addresses and ports are chosen.
+    pub random: Random,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { node_ports: NodePortRange::default(), random: Random::new(rand::random) }
+    }
 }
 
 /// The webhook's state: its cache, its claims and its recent responses. Clones share it, and a [`Replica`] serves it.
@@ -71,6 +79,7 @@ pub struct Webhook {
     /// When both locks are needed, lock the ledger first and the claims second.
     claims: Arc<Mutex<Claims>>,
     responses: Arc<Mutex<RecentResponses>>,
+    random: Random,
     metrics: WebhookMetrics,
 }
 
@@ -86,7 +95,7 @@ impl Webhook {
         let ledger = Ledger::new(settings.node_ports, PortSharing::WithinService, |_: Changes| {}).muted();
         ledger.with(|cache| cache.set_mode(Mode::Admit));
         let claims = Arc::new(Mutex::new(Claims::new(rand::random())));
-        Self { ledger, claims, responses: Arc::default(), metrics }
+        Self { ledger, claims, responses: Arc::default(), random: settings.random.clone(), metrics }
     }
 
     /// Its cache.
@@ -122,7 +131,7 @@ impl Webhook {
                 let (namespace, required_pool) =
                     (cache.namespaces.labels(namespace), cache.namespaces.required_pool(namespace));
                 Input { cache, change, namespace, required_pool, hints: &Hints::default(), now }
-                    .is_trivial(stage)
+                    .is_trivial(stage, &mut self.random.clone())
             })
     }
 

@@ -80,6 +80,7 @@ impl Replica {
             lease: lease.to_owned(),
             namespaces: Api::all(client.clone()),
             metrics: webhook.metrics.clone(),
+            random: webhook.random.clone(),
             is_isolated: false,
         };
         (Self { webhook, client, namespace: namespace.into(), confirmer, queue }, batcher.run(jobs))

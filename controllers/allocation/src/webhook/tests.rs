@@ -26,8 +26,7 @@ const OWN_NAMESPACE: &str = "netplane";
 /// namespaces of the team "gold", such as `shop`. The fields in `pool` override those of the pool's spec.
 #[allow(clippy::needless_pass_by_value)] // `json!` returns an owned value
 fn webhook(pool: Value) -> Webhook {
-    let settings = Settings { node_ports: "30000-32767".parse().unwrap() };
-    let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
+    let webhook = Webhook::new(&Settings::default(), WebhookMetrics::register(&mut Registry::default()));
     let mut spec = json!({
         "addresses": ["10.96.0.128/28"], "nodePorts": [{"firstPort": 31000, "lastPort": 31009}],
         "namespaceSelector": {"matchLabels": {"team": "gold"}},
@@ -71,8 +70,9 @@ fn decide_from_cache(webhook: &Webhook, request: &Request) -> Decision {
         (Some(decision), _) => decision,
         (None, Subject::Change(change)) if !webhook.is_trivial(request.stage, change) => {
             let job = Job::new(request.stage, Arc::clone(change), request.arrived);
-            let mut attempts =
-                webhook.ledger.with(|cache| attempt::attempt(cache, &mut webhook.claims.lock(), [&job]));
+            let mut attempts = webhook
+                .ledger
+                .with(|cache| attempt::attempt(cache, &mut webhook.claims.lock(), [&job], &mut rand::rng()));
             attempts.remove(0).decision
         }
         (None, Subject::Undecodable { key, is_system, error }) => {
@@ -478,8 +478,7 @@ fn server_without_crds() -> kube::Client {
 
 #[tokio::test(start_paused = true)]
 async fn the_cache_syncs_without_the_crds() {
-    let settings = Settings { node_ports: "30000-32767".parse().unwrap() };
-    let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
+    let webhook = Webhook::new(&Settings::default(), WebhookMetrics::register(&mut Registry::default()));
     let shutdown = tokio_util::sync::CancellationToken::new();
     let (client, metrics) = (server_without_crds(), WatchMetrics::default());
     let (listed, work) =
@@ -546,7 +545,7 @@ fn attempt_update_after_claims(namespace: &str, earlier: &[(u16, i64)]) -> attem
         let at = Timestamp::now().as_millisecond() - age;
         claims.add(Claim::parse(&format!("{at} 0 0 {namespace}/web {port} base=1")).unwrap());
     }
-    webhook.ledger.with(|cache| attempt::attempt(cache, &mut claims, [&job]).remove(0))
+    webhook.ledger.with(|cache| attempt::attempt(cache, &mut claims, [&job], &mut rand::rng()).remove(0))
 }
 
 /// This negative age dates a claim in the near future. Such a claim counts as brand new, however slowly the test runs.
@@ -583,7 +582,7 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
         cache.releases.seen.services = 2;
         let mut claims = Claims::new(1);
         claims.add(leak.clone());
-        let attempt = attempt::attempt(cache, &mut claims, [&job]).remove(0);
+        let attempt = attempt::attempt(cache, &mut claims, [&job], &mut rand::rng()).remove(0);
         claims.withdraw(attempt.claim.as_ref().unwrap());
 
         let expired = now + 300_000;

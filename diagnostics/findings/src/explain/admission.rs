@@ -3,8 +3,8 @@
 use foldhash::HashSet;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
-use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng as _};
 use service_allocators::admission::{self, Admitted, Choose, Enforcer, Refusal, Request};
 use service_allocators::plan::PriorAllocations;
 use service_allocators::pools::{Hints, UnmetRequirement, Value};
@@ -73,8 +73,7 @@ pub(crate) struct Admission {
     server_range: ServerRange,
     families: Option<ClusterFamilies>,
     requested: HashSet<Value>,
-    /// Seeded, so that the output is reproducible.
-    random: StdRng,
+    random: Box<dyn Rng + Send + Sync>,
 }
 
 impl Admission {
@@ -86,13 +85,7 @@ impl Admission {
             assume_cidrs(&mut tracker.ledger.addresses, &snapshot.pools);
         }
         let requested = manifests.into_iter().flat_map(claims::values).collect();
-        Self {
-            tracker,
-            server_range,
-            families: snapshot.families(),
-            requested,
-            random: StdRng::seed_from_u64(0),
-        }
+        Self { tracker, server_range, families: snapshot.families(), requested, random: generator(snapshot) }
     }
 
     /// Admits a manifest and allocates its values, or says why it would be rejected.
@@ -126,7 +119,7 @@ impl Admission {
     /// Why the allocation controller gives a pending Service no values, if it has a reason.
     pub(crate) fn refusal_of_pending(&self, snapshot: &Snapshot, service: &Service) -> Option<Refusal> {
         let choose = Choose::Missing { reusable: &PriorAllocations::default(), hints: &Hints::default() };
-        decide(&self.tracker, snapshot, (service, Some(service)), choose, &mut StdRng::seed_from_u64(0)).err()
+        decide(&self.tracker, snapshot, (service, Some(service)), choose, &mut generator(snapshot)).err()
     }
 
     /// Admits and validates a Service. Nothing is allocated yet.
@@ -225,12 +218,20 @@ impl Admission {
     }
 }
 
+/// The default generator has a fixed seed, so that the output is reproducible.
+fn generator(snapshot: &Snapshot) -> Box<dyn Rng + Send + Sync> {
+    match &snapshot.related.random {
+        Some(random) => Box::new(random.clone()),
+        None => Box::new(StdRng::seed_from_u64(0)),
+    }
+}
+
 fn decide(
     tracker: &AllocationTracker,
     snapshot: &Snapshot,
     (new, old): (&Service, Option<&Service>),
     choose: Choose<'_>,
-    random: &mut StdRng,
+    random: &mut impl Rng,
 ) -> Result<Admitted, Refusal> {
     let namespace = new.metadata.namespace.as_deref().unwrap_or_default();
     let labels = snapshot.labels_for_pools(namespace);

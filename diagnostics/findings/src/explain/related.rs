@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 use k8s_openapi::api::networking::v1::NetworkPolicyPort;
-use service_allocators::NodePortRange;
 use service_allocators::admission::Enforcer;
 use service_allocators::pools::Value;
+use service_allocators::{NodePortRange, Random};
 use service_api::labels::Selector;
 use service_client::objects::IntOrText;
 use service_client::text::{Labels, Text};
@@ -176,6 +176,8 @@ pub(crate) struct Related {
     pub(crate) required_pools: BTreeMap<String, NamespaceRequirement>,
     /// What enforces that annotation, if that is known.
     pub(crate) enforcer: Enforcer,
+    /// Replaces the generator with which the addresses and ports of manifests are chosen.
+    pub(crate) random: Option<Random>,
     /// Whether the webhook's Service is known to have no ready endpoint.
     pub(crate) is_webhook_down: bool,
     pub(crate) operators: Operators,

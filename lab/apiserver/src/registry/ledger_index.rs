@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use service_allocators::pools::Seconds;
-use service_allocators::{AllocationTracker, ClusterFamilies, PortLedger, RangeUsage, ServiceKey};
+use service_allocators::{AllocationTracker, ClusterFamilies, PortLedger, Random, RangeUsage, ServiceKey};
 use service_api::crds;
 use service_api::keys::SERVICE_UID;
 use smallvec::SmallVec;
@@ -86,6 +86,8 @@ pub(crate) struct ServiceIndex {
     pools: Option<ResourceId>,
     /// The component that allocates the values of Services.
     pub(crate) allocation: Allocation,
+    /// The generator with which free addresses and ports are chosen.
+    pub(crate) random: Random,
     /// The counters of successful and failed allocations.
     pub(crate) attempts: Attempts,
 }
@@ -116,6 +118,7 @@ impl ServiceIndex {
             port_ranges: registry.id(crds::GROUP, "nodeportranges"),
             pools: registry.id(crds::GROUP, "servicepools"),
             allocation: Allocation::default(),
+            random: Random::new(rand::random),
             attempts: Attempts::default(),
         }
     }

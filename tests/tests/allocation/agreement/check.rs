@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use service_allocators::Random;
 use service_allocators::admission::Enforcer;
 use service_client::objects::ObjectKind;
 use service_findings::check::{Scope, check};
@@ -30,9 +31,15 @@ pub(super) fn input(objects: &[Value], ports: &str) -> Input {
     input
 }
 
-pub(super) fn admit(objects: &[Value], request: &Request, webhook_namespace: &str) -> Response {
+pub(super) fn admit(
+    objects: &[Value],
+    request: &Request,
+    webhook_namespace: &str,
+    random: &Random,
+) -> Response {
     let mut input = input(objects, PORTS);
     input.snapshot().set_enforcer(Enforcer::Webhook { namespace: webhook_namespace.to_owned() });
+    input.snapshot().set_random(random.clone());
     with_object(&request.new, |object| input.add_change(object.at("service.yaml", 1, &|_| 1)));
     let settings = Settings { now: Timestamp::now().as_second(), ..Settings::default() };
     let snapshot = input.finish(settings.now);

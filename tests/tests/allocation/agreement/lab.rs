@@ -9,7 +9,7 @@ use kube::client::Body;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use service_allocation::{Gauges, Settings, load_balancer};
-use service_allocators::missing_values;
+use service_allocators::{Random, missing_values};
 use service_api::service::spec_of;
 use service_controller::controller::ControllerId;
 use service_controller_manager::controllers::{self as runtime, ControllerSet};
@@ -40,6 +40,7 @@ const PENDING_REASONS: [&str; 4] = ["PoolRequired", "ServiceCIDRFull", "PortRang
 pub(super) struct Lab {
     server: Portless,
     pub(super) ports: &'static str,
+    pub(super) random: Random,
     registry: Registry,
     _controllers: DropGuard,
 }
@@ -55,12 +56,13 @@ impl Lab {
         cidrs: [&str; 2],
         ports: &'static str,
         objects: &[Value],
+        random: Random,
     ) -> Self {
         let node_ports = ports.parse().unwrap();
         let service_cidrs = cidrs.map(|cidr| cidr.parse().unwrap()).into();
-        let server =
-            Portless::open(&LabConfig { service_cidrs, node_ports, allocation, ..LabConfig::local() })
-                .unwrap();
+        let config =
+            LabConfig { service_cidrs, node_ports, allocation, random: random.clone(), ..LabConfig::local() };
+        let server = Portless::open(&config).unwrap();
         let mut registry = Registry::default();
         let controllers = match allocation {
             Allocation::Transaction => [ControllerId::Pools, ControllerId::PortRanges].into(),
@@ -72,6 +74,7 @@ impl Lab {
             controllers,
             node_ports,
             gauges: Gauges::register(&mut registry),
+            random: random.clone(),
             ..Settings::default()
         };
         let shared =
@@ -84,7 +87,7 @@ impl Lab {
         let (client, shutdown) = (Client::new(server.trusting(), "default"), CancellationToken::new());
         let stop = shutdown.clone();
         tokio::spawn(async { Box::pin(set.run(client, stop)).await.unwrap() });
-        let lab = Self { server, ports, registry, _controllers: shutdown.drop_guard() };
+        let lab = Self { server, ports, random, registry, _controllers: shutdown.drop_guard() };
         for object in [&json!(service_api::crds::load_balancer_definition())].into_iter().chain(objects) {
             lab.call("POST", collection(&path(object)), object).await.result.unwrap();
         }
@@ -187,6 +190,7 @@ impl Lab {
         let service = self.get(&request.new).await;
         let mut events = self.list("events").await;
         events.retain(|event| event["involvedObject"]["uid"] == service["metadata"]["uid"]);
+        events.sort_by_key(|event| event["message"].to_string());
         let message = |event: &Value| event["message"].as_str().unwrap().to_owned();
         let is_pending = !missing_values(spec_of(&decode(&service))).is_empty();
         if is_pending {

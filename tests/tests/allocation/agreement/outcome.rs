@@ -1,6 +1,7 @@
-//! What a decider answered, reduced to what does not depend on a random choice or on the wording.
+//! What a decider answered, reduced to what does not depend on the wording.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use k8s_openapi::api::core::v1::Service;
 use serde_json::Value;
@@ -10,7 +11,7 @@ use service_allocators::pools::{self, Kind, Pools, fields_of, values_of};
 use super::script::Request;
 
 /// The rule behind a rejection, by the first phrase that its message contains.
-const RULES: [(&str, &str); 14] = [
+const RULES: &[(&str, &str)] = &[
     ("require-pool", "a pool is required"),
     ("but is still allocated", "the reserved value is taken"),
     ("failed to allocate a ", "no value is free"),
@@ -24,11 +25,10 @@ const RULES: [(&str, &str); 14] = [
     ("does not match the current range", "out of range"),
     ("cannot be allocated to a Service", "out of range"),
     ("Duplicate value", "invalid"),
-    ("Invalid value", "invalid"),
 ];
 
-/// The kind of a warning. The API server's own warnings have none.
-const WARNINGS: [(&str, &str); 16] = [
+/// The kind of a warning, an Event or a finding, by the first phrase that it contains.
+const WARNINGS: &[(&str, &str)] = &[
     ("is already used by", HOLDER),
     ("NodePortOfAnother", "taken"),
     ("require-pool", "a pool is required"),
@@ -37,16 +37,21 @@ const WARNINGS: [(&str, &str); 16] = [
     ("the reservation of", "unused reservation"),
     ("matches its reservations", "unused reservation"),
     ("allows fallback", "fallback"),
-    (" has no free ", "fallback"),
-    (" has no usable ", "fallback"),
+    (" has no free ", "shortage"),
+    (" has no usable ", "shortage"),
     ("is reserved for", "reserved"),
     ("is cooling down", "cooling down"),
     ("is exclusive to other Services", "exclusive"),
     ("forbids fallback", "outside the pool"),
     ("is excluded by NodePortRange", "excluded"),
     ("already allocated", "taken"),
+    ("was assigned to ", "taken"),
+    ("is not a usable address of any ServiceCIDR", "out of range"),
 ];
 const HOLDER: &str = "holder";
+
+/// The findings that are not about admission. The script's Services cause none of the API server's own warnings.
+const UNRELATED: &[&str] = &["NoPods: "];
 
 /// The Service with its values, or the message that rejects it, and the warnings.
 pub(super) struct Response {
@@ -54,12 +59,22 @@ pub(super) struct Response {
     pub(super) warnings: Vec<String>,
 }
 
-#[derive(Debug)]
 pub(super) struct Outcome {
     /// Each field with the origin of its value, or the rule that rejects the request.
-    result: Result<Vec<String>, String>,
+    result: Result<Vec<String>, &'static str>,
+    /// The value of each of those fields.
+    values: Vec<pools::Value>,
     warnings: BTreeSet<&'static str>,
     messages: Vec<String>,
+    /// The messages that no table lists.
+    pub(super) unknown: Vec<String>,
+}
+
+impl fmt::Debug for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let values: Vec<_> = self.values.iter().map(ToString::to_string).collect();
+        write!(f, "{:?} {values:?} {:?} {:?}", self.result, self.warnings, self.messages)
+    }
 }
 
 pub(super) fn decode(service: &Value) -> Service {
@@ -70,12 +85,6 @@ pub(super) fn values(service: &Value) -> Vec<pools::Value> {
     values_of(&decode(service))
 }
 
-/// The random value of a fallback may then lie in the part of the pool that belongs to the other, where it is not outside the pool.
-/// If both pools are exclusive, it does not violate the other one either.
-fn overlaps_another_pool(warnings: &[String]) -> bool {
-    warnings.iter().any(|warning| warning.contains(" belongs to ServicePool "))
-}
-
 fn classify(table: &[(&str, &'static str)], message: &str) -> Option<&'static str> {
     table.iter().find(|(phrase, _)| message.contains(phrase)).map(|(_, class)| *class)
 }
@@ -83,31 +92,58 @@ fn classify(table: &[(&str, &'static str)], message: &str) -> Option<&'static st
 impl Outcome {
     /// `objects` are those of the cluster before the request.
     pub(super) fn of(response: &Response, request: &Request, objects: &[Value]) -> Self {
+        let mut unknown = Vec::new();
+        let mut kind_of = |table, message: &String| {
+            classify(table, message).unwrap_or_else(|| {
+                unknown.push(message.clone());
+                "unknown"
+            })
+        };
         let result = match &response.result {
             Ok(service) => Ok(origins(service, request, objects)),
-            Err(message) => Err(classify(&RULES, message).map_or_else(|| message.clone(), str::to_owned)),
+            Err(message) => Err(kind_of(RULES, message)),
         };
+        let mut related = response.warnings.clone();
+        related.retain(|warning| !UNRELATED.iter().any(|phrase| warning.contains(phrase)));
         // The webhook warns before the API server rejects a request, so only the warning about the rejection itself counts.
-        let warnings = response.warnings.iter().filter_map(|warning| classify(&WARNINGS, warning));
-        let mut warnings: BTreeSet<_> = warnings.filter(|kind| result.is_ok() || *kind == HOLDER).collect();
-        if result.iter().flatten().any(|origin| origin.ends_with("previous")) {
-            warnings.remove("exclusive");
-        }
-        if overlaps_another_pool(&response.warnings) {
-            warnings.remove("outside the pool");
-        }
-        let messages = response.warnings.iter().chain(response.result.as_ref().err()).cloned().collect();
-        Self { result, warnings, messages }
+        let warnings = related.iter().map(|warning| kind_of(WARNINGS, warning));
+        let warnings = warnings.filter(|kind| result.is_ok() || *kind == HOLDER).collect();
+        let fields = response.result.iter().flat_map(|service| fields_of(&decode(service)));
+        let messages = related.iter().chain(response.result.as_ref().err()).cloned().collect();
+        Self { result, values: fields.map(|field| field.value).collect(), warnings, messages, unknown }
     }
 
-    fn has_result_of(&self, webhook: &Self) -> bool {
-        self.result == webhook.result
+    fn has_result_of(&self, webhook: &Self, request: &Request) -> bool {
+        (self.result == webhook.result && self.values == webhook.values)
             || (self.is_rejected_as("invalid")
+                && request.is_invalid()
                 && (webhook.cannot_choose() || webhook.is_forbidden_by_a_pool()))
             || (self.is_rejected_as("excluded")
+                && request.namespace() == "kube-system"
                 && webhook.is_rejected_as("taken")
                 && webhook.warnings.contains(HOLDER))
             || (self.is_rejected_as("taken") && webhook.cannot_choose() && webhook.warnings.contains(HOLDER))
+    }
+
+    /// Whether this has the webhook's addresses, or the webhook lacks a node port.
+    pub(super) fn differs_only_in_ports(&self, webhook: &Self) -> bool {
+        let is_address = |value: &&pools::Value| value.kind() != Kind::Port;
+        let lacks_port = |message: &String| {
+            ["nodePort", "HealthCheck"]
+                .iter()
+                .any(|field| message.contains(&format!("failed to allocate a {field}")))
+        };
+        match webhook.result {
+            Ok(_) => self.values.iter().filter(is_address).eq(webhook.values.iter().filter(is_address)),
+            Err(_) => webhook.messages.iter().any(lacks_port),
+        }
+    }
+
+    /// Whether only this warns that a value which the Service got back lies in an exclusive pool.
+    fn warns_about_previous_value(&self, kind: &str) -> bool {
+        kind == "exclusive"
+            && self.warnings.contains(kind)
+            && self.result.iter().flatten().any(|origin| origin.ends_with("previous"))
     }
 
     pub(super) fn has_shared_port(&self) -> bool {
@@ -124,7 +160,7 @@ impl Outcome {
     }
 
     fn is_rejected_as(&self, rule: &str) -> bool {
-        self.result.as_ref().is_err_and(|refused| refused == rule)
+        self.result.as_ref().is_err_and(|refused| *refused == rule)
     }
 
     fn is_forbidden_by_a_pool(&self) -> bool {
@@ -137,44 +173,43 @@ impl Outcome {
         self.is_rejected_as("no value is free") || self.is_rejected_as("the reserved value is taken")
     }
 
-    pub(super) fn agrees(&self, other: &Self) -> bool {
-        self.has_result_of(other) && self.warns_like(other, |_| false)
+    pub(super) fn agrees(&self, webhook: &Self, request: &Request) -> bool {
+        self.has_result_of(webhook, request) && self.warnings == webhook.warnings
     }
 
-    /// Whether both give the same warnings, except for those that depend on a random value and those that `may_differ` accepts.
+    /// Whether both give the same warnings, except for those that `may_differ` accepts.
     fn warns_like(&self, webhook: &Self, may_differ: impl Fn(&str) -> bool) -> bool {
-        let is_random = |kind: &str| kind == "exclusive" && overlaps_another_pool(&webhook.messages);
-        self.warnings.symmetric_difference(&webhook.warnings).all(|kind| is_random(kind) || may_differ(kind))
+        self.warnings.symmetric_difference(&webhook.warnings).all(|kind| may_differ(kind))
     }
 
-    pub(super) fn agrees_as_check(&self, other: &Self, request: &Request) -> bool {
-        let warns_enough = request.old.is_some() && self.warnings.is_superset(&other.warnings);
-        let is_hidden = |kind: &str| {
-            kind == "outside the pool"
-                && other.warnings.contains("cooling down")
-                && !other.warnings.contains(kind)
+    pub(super) fn agrees_as_check(&self, webhook: &Self, request: &Request) -> bool {
+        let may_differ = |kind: &str| {
+            if webhook.warnings.contains(kind) {
+                return kind == HOLDER && self.result.is_err();
+            }
+            request.old.is_some()
+                || self.warns_about_previous_value(kind)
+                || (kind == "outside the pool" && webhook.warnings.contains("cooling down"))
         };
-        self.has_result_of(other)
-            && (self.result.is_err() || warns_enough || self.warns_like(other, is_hidden))
+        self.has_result_of(webhook, request) && self.warns_like(webhook, may_differ)
     }
 
-    pub(super) fn agrees_as_controller(&self, other: &Self, request: &Request) -> bool {
-        if self.result.is_err() && other.cannot_choose() {
+    pub(super) fn agrees_as_controller(&self, webhook: &Self, request: &Request) -> bool {
+        if self.is_rejected_as("out of range") && request.is_out_of_range() && webhook.cannot_choose() {
             return true;
         }
         let requests_port = values(&request.new).iter().any(|value| value.kind() == Kind::Port);
         let may_differ = |kind: &str| match kind {
-            "ambiguous reservation" => requests_port && !other.warnings.contains(kind),
-            "fallback" => {
-                let is_no_violation =
-                    request.namespace() == "kube-system" || overlaps_another_pool(&other.messages);
-                is_no_violation && other.warnings.contains(kind)
-            }
-            _ => false,
+            "ambiguous reservation" => requests_port && self.warnings.contains(kind),
+            "shortage" => webhook.warnings.contains(kind),
+            _ => self.warns_about_previous_value(kind),
         };
         match request.old {
-            Some(_) => self.has_result_of(other) || self.only_shares_more_than(other),
-            None => self.has_result_of(other) && self.warns_like(other, may_differ),
+            Some(_) => {
+                self.has_result_of(webhook, request)
+                    || (self.only_shares_more_than(webhook) && self.differs_only_in_ports(webhook))
+            }
+            None => self.has_result_of(webhook, request) && self.warns_like(webhook, may_differ),
         }
     }
 
@@ -198,7 +233,7 @@ impl Outcome {
     }
 }
 
-/// Describes where each value of an admitted Service comes from. A value is named unless it was chosen at random.
+/// Describes where each value of an admitted Service comes from.
 fn origins(admitted: &Value, request: &Request, objects: &[Value]) -> Vec<String> {
     let of_kind = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
     let pool_objects: Vec<_> =

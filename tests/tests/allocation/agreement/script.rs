@@ -1,9 +1,14 @@
 //! Generates the rules of a small cluster, and requests that often meet them.
 
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
+use service_allocators::Random;
 
 pub(super) const CIDRS: [&str; 2] = ["10.96.0.0/26", "fd00:96::/123"];
 pub(super) const PORTS: &str = "30000-30047";
@@ -17,6 +22,14 @@ const PORT_NAMES: [&str; 3] = ["http", "https", "web"];
 pub(super) struct Request {
     pub(super) new: Value,
     pub(super) old: Option<Value>,
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.new)?;
+        let Some(old) = &self.old else { return Ok(()) };
+        write!(f, "\n  which replaces {} {}", old["metadata"]["labels"], old["spec"])
+    }
 }
 
 impl Request {
@@ -44,6 +57,33 @@ impl Request {
         self.old.iter().flat_map(ports).filter(|old| !old["nodePort"].is_null()).any(|old| {
             ports(stored).iter().any(|new| new["nodePort"] == old["nodePort"] && new["name"] != old["name"])
         })
+    }
+
+    /// The node port that each port requests, or keeps from the old port of its name.
+    fn node_ports(&self) -> Vec<(u64, &str)> {
+        fn ports(service: &Value) -> impl Iterator<Item = &Value> {
+            service["spec"]["ports"].as_array().into_iter().flatten()
+        }
+        let node_port = |port: &Value| {
+            let kept = self.old.iter().flat_map(ports).find(|old| old["name"] == port["name"]);
+            port["nodePort"].as_u64().or_else(|| kept?["nodePort"].as_u64())
+        };
+        ports(&self.new)
+            .filter_map(|port| Some((node_port(port)?, port["protocol"].as_str().unwrap_or("TCP"))))
+            .collect()
+    }
+
+    /// Whether two ports have the same node port and protocol. The script makes a Service invalid in no other way.
+    pub(super) fn is_invalid(&self) -> bool {
+        matches!(self.node_ports()[..], [first, second] if first == second)
+    }
+
+    /// Whether the request names an address or a node port beyond the end of its range.
+    pub(super) fn is_out_of_range(&self) -> bool {
+        let host =
+            self.new["spec"]["clusterIP"].as_str().and_then(|address| address.strip_prefix("10.96.0."));
+        host.is_some_and(|host| host.parse::<u8>().unwrap() >= 63)
+            || self.node_ports().iter().any(|(port, _)| *port > 30_047)
     }
 
     /// The same request, for exactly the values that another server has stored.
@@ -79,14 +119,27 @@ pub(super) fn strangers() -> Vec<Value> {
 
 pub(super) struct Script {
     rng: StdRng,
+    /// What [`Self::random`] returns during the present step.
+    draw: Arc<AtomicU64>,
     /// The values that a rule concerns.
     addresses: Vec<String>,
     ports: Vec<u16>,
 }
 
+fn draw(seed: u64) -> u64 {
+    StdRng::seed_from_u64(!seed).random()
+}
+
 impl Script {
     pub(super) fn new(seed: u64) -> Self {
-        Self { rng: StdRng::seed_from_u64(seed), addresses: Vec::new(), ports: Vec::new() }
+        let draw = Arc::new(AtomicU64::new(draw(seed)));
+        Self { rng: StdRng::seed_from_u64(seed), draw, addresses: Vec::new(), ports: Vec::new() }
+    }
+
+    /// The generator of all deciders. It returns one number throughout a step, so they choose the same values, however often each draws.
+    pub(super) fn random(&self) -> Random {
+        let draw = Arc::clone(&self.draw);
+        Random::new(move || draw.load(Ordering::Relaxed))
     }
 
     fn chance(&mut self, probability: f64) -> bool {
@@ -220,6 +273,7 @@ impl Script {
 
     /// The next step for a cluster that has these Services.
     pub(super) fn step(&mut self, services: &[Value]) -> Step {
+        self.draw.update(Ordering::Relaxed, Ordering::Relaxed, draw);
         let (namespace, name) = (self.pick(&NAMESPACES), self.pick(&NAMES));
         let is_named = |service: &&Value| {
             service["metadata"]["namespace"] == namespace && service["metadata"]["name"] == name

@@ -17,7 +17,7 @@ use service_lab_apiserver::registry::Allocation;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
 
 use super::lab::Lab;
-use super::script::{self, Request, own_object, service};
+use super::script::{self, Request, Script, own_object, service};
 
 /// What the views show of a cluster.
 struct Views {
@@ -241,8 +241,14 @@ async fn create(lab: &Lab, new: Json) -> Json {
 async fn cool_downs_that_the_status_omits_are_counted_and_never_called_free() {
     let spec = json!({"addresses": ["10.96.0.0/22"], "nodePorts": [{"firstPort": 30100, "lastPort": 30499}], "coolDownSeconds": 3600});
     let pool = own_object("ServicePool", "busy", &spec);
-    let lab =
-        Lab::start(Allocation::Transaction, ["10.96.0.0/20", script::CIDRS[1]], "30000-30599", &[pool]).await;
+    let lab = Lab::start(
+        Allocation::Transaction,
+        ["10.96.0.0/20", script::CIDRS[1]],
+        "30000-30599",
+        &[pool],
+        Script::new(0).random(),
+    )
+    .await;
     let stranger = |name: &str| {
         service("default", name, &json!({}), &json!({"type": "NodePort", "ports": [{"port": 80}]}))
     };
@@ -284,7 +290,14 @@ async fn a_load_balancer_address_is_free_only_if_a_request_gets_it() {
             "serviceSelector": {"matchLabels": labels}, "coolDownSeconds": if seed % 3 == 2 { 0 } else { 3600 },
             "reservations": Vec::from_iter(rng.random_bool(0.6).then_some(reservation))});
         let pool = own_object("LoadBalancerPool", "lan", &spec);
-        let lab = Lab::start(Allocation::Transaction, script::CIDRS, script::PORTS, &[pool]).await;
+        let lab = Lab::start(
+            Allocation::Transaction,
+            script::CIDRS,
+            script::PORTS,
+            &[pool],
+            Script::new(seed).random(),
+        )
+        .await;
         let spec =
             json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]});
         let mut services = Vec::new();

@@ -20,8 +20,8 @@ use super::lab::Lab;
 use super::outcome::{Response, decode};
 use super::script::Request;
 
-pub(super) async fn admit(lab: &Lab, request: &Request, own_namespace: &str) -> Response {
-    let settings = Settings { node_ports: lab.ports.parse().unwrap() };
+pub(super) async fn admit(lab: &Lab, request: &Request, own_namespace: &str, lease: &str) -> Response {
+    let settings = Settings { node_ports: lab.ports.parse().unwrap(), random: lab.random.clone() };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let (client, shutdown) = (lab.client(), CancellationToken::new());
     let (listed, watches) = watch_cluster(
@@ -34,8 +34,7 @@ pub(super) async fn admit(lab: &Lab, request: &Request, own_namespace: &str) -> 
     );
     let _watches = (tokio::spawn(watches), shutdown.drop_guard());
     listed.cancelled().await;
-    let lease = format!("webhook-{}", rand::random::<u64>());
-    let (replica, decisions) = Replica::new(webhook, client, own_namespace, &lease);
+    let (replica, decisions) = Replica::new(webhook, client, own_namespace, lease);
     tokio::spawn(decisions);
 
     let mut warnings = Vec::new();
@@ -93,7 +92,7 @@ async fn allocate_and_validate(lab: &Lab, mut new: Service, old: Option<Service>
     for stored in lab.list("services").await {
         server.insert_existing(&decode(&stored));
     }
-    let (rng, options) = (&mut rand::rng(), PlanOptions::default());
+    let (rng, options) = (&mut lab.random.clone(), PlanOptions::default());
     let errors = if let Some(old) = &old {
         new.metadata.uid.clone_from(&old.metadata.uid);
         new.metadata.resource_version.clone_from(&old.metadata.resource_version);

@@ -89,6 +89,7 @@ fn start_on(
         repair,
         protect,
         gauges,
+        ..Settings::default()
     };
     let controllers = tokio::spawn(crate::run_ledger(client.clone(), settings, CancellationToken::new()));
     Cluster { services: Api::namespaced(client.clone(), "default"), _lab: lab, client, controllers }

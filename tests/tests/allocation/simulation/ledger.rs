@@ -187,7 +187,8 @@ async fn run_webhook(start: Start, replicas: Replicas) {
     let Start { name, client, shutdown, .. } = start;
     let mut registry = prometheus_client::registry::Registry::default();
     let (metrics, watches) = (WebhookMetrics::register(&mut registry), WatchMetrics::register(&mut registry));
-    let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap() };
+    let settings =
+        webhook::Settings { node_ports: NODE_PORTS.parse().unwrap(), ..webhook::Settings::default() };
     let webhook = Webhook::new(&settings, metrics);
     let (_, watching) =
         ledger::watch_cluster(&client, webhook.ledger(), None, watches, Arc::default(), shutdown);

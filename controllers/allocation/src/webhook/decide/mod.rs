@@ -110,7 +110,7 @@ pub(super) struct Input<'a> {
 
 impl Input<'_> {
     /// Whether the cache alone shows that the request can be admitted as it is.
-    pub(super) fn is_trivial(&self, stage: Stage) -> bool {
+    pub(super) fn is_trivial(&self, stage: Stage, rng: &mut impl Rng) -> bool {
         match stage {
             Stage::Mutate => {
                 let Change { new, old, .. } = self.change;
@@ -120,7 +120,7 @@ impl Input<'_> {
                     || (!self.cache.tracker.has_rules() && !self.change.allocates)
             }
             Stage::Validate => {
-                let decision = self.validate(&mut rand::rng());
+                let decision = self.validate(rng);
                 !decision.rejects() && decision.warnings.is_empty()
             }
         }

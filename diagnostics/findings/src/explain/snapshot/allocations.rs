@@ -4,7 +4,9 @@ use k8s_openapi::api::core::v1::Service;
 use service_allocation::ledger::Record;
 use service_allocators::admission::Enforcer;
 use service_allocators::pools::{Pools, REQUIRE_POOL, Value, values_of};
-use service_allocators::{AllocationTracker, ClusterFamilies, Family, PortLedger, PortSharing, ServiceKey};
+use service_allocators::{
+    AllocationTracker, ClusterFamilies, Family, PortLedger, PortSharing, Random, ServiceKey,
+};
 
 use super::Snapshot;
 use crate::explain::claims;
@@ -17,6 +19,11 @@ impl Snapshot {
     /// Records what enforces the rules. Until then, they are assumed to be enforced.
     pub fn set_enforcer(&mut self, enforcer: Enforcer) {
         self.related.enforcer = enforcer;
+    }
+
+    /// Sets the generator with which the addresses and ports of manifests are chosen. The default has a fixed seed.
+    pub fn set_random(&mut self, random: Random) {
+        self.related.random = Some(random);
     }
 
     /// Records that the webhook's Service has no ready endpoint.

@@ -185,7 +185,7 @@ fn allocate(
     let is_counted = !is_deferred && !ctx.dry_run;
     let (requested, explicit, start_time) = (values_of(new), ExplicitValues::of(new, old), Instant::now());
     let choose = if is_deferred { Choose::Later } else { Choose::All };
-    let admitted = match service_admission::admit(&services.live, namespace.as_deref(), (new, old), choose) {
+    let admitted = match service_admission::admit(services, namespace.as_deref(), (new, old), choose) {
         Ok(admitted) => admitted,
         Err(refusal) => {
             if is_counted {
@@ -231,8 +231,9 @@ fn allocate(
 /// A Service whose name is already in use gets placeholder values, which are enough to validate it.
 fn fill_in_placeholders(new: &mut ServiceObject, tx: &Tx<'_>) -> Result<(), ApiError> {
     service::prepare_create(new);
+    let services = &tx.index().services;
     let planned =
-        tx.index().services.live.ledger.plan_create(new, &mut rand::rng(), PlanOptions { dry_run: true });
+        services.live.ledger.plan_create(new, &mut services.random.clone(), PlanOptions { dry_run: true });
     drop_internal_policy(new);
     planned.map(drop).map_err(|_| status::already_exists("", "services", name(new)).into())
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::AllocationTracker;
 use service_allocators::admission::{self, Admitted, Choose, Enforcer, Refusal, Request};
 use service_allocators::plan::PriorAllocations;
 use service_allocators::pools::{Hints, REQUIRE_POOL, Value};
@@ -14,7 +13,7 @@ use service_api::status;
 
 use super::deferred;
 use crate::registry::error::ApiError;
-use crate::registry::ledger_index::now;
+use crate::registry::ledger_index::{ServiceIndex, now};
 use crate::registry::object;
 use crate::store::Stored;
 
@@ -24,14 +23,14 @@ pub(super) fn labels(namespace: Option<&Stored>) -> BTreeMap<String, String> {
 }
 
 pub(super) fn admit(
-    tracker: &AllocationTracker,
+    services: &ServiceIndex,
     namespace: Option<&Stored>,
     (new, old): (&Service, Option<&Service>),
     choose: Choose<'_>,
 ) -> Result<Admitted, Refusal> {
     let body = namespace.map_or_default(|namespace| object::parse(&namespace.body));
     let request = Request {
-        tracker,
+        tracker: &services.live,
         enforcer: &Enforcer::Server,
         new,
         old,
@@ -39,17 +38,17 @@ pub(super) fn admit(
         required_pool: body["metadata"]["annotations"][REQUIRE_POOL].as_str(),
         now: now(),
     };
-    admission::admit(&request, choose, &mut rand::rng())
+    admission::admit(&request, choose, &mut services.random.clone())
 }
 
 /// Chooses the values that a stored Service lacks, as the allocation controller would.
 pub(crate) fn choose_missing(
-    tracker: &AllocationTracker,
+    services: &ServiceIndex,
     namespace: Option<&Stored>,
     service: &Service,
 ) -> Result<Admitted, Refusal> {
     let choose = Choose::Missing { reusable: &PriorAllocations::default(), hints: &Hints::default() };
-    admit(tracker, namespace, (service, Some(service)), choose)
+    admit(services, namespace, (service, Some(service)), choose)
 }
 
 /// The error for a refused request. If no value is free and the Service is also invalid, the validation errors are reported, because the

@@ -58,8 +58,8 @@ fn is_in_use(allocation: &serde_json::Value, tx: &Tx<'_>, ctx: &Context<'_>) -> 
 pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let mut body = object::parse(&stored.body);
     let Ok(old) = read(&body) else { return Ok(()) };
-    let (tracker, namespace) = (&tx.index().services.live, namespace_of(&old, tx, ctx));
-    let admitted = match service_admission::choose_missing(tracker, namespace.as_deref(), &old) {
+    let (services, namespace) = (&tx.index().services, namespace_of(&old, tx, ctx));
+    let admitted = match service_admission::choose_missing(services, namespace.as_deref(), &old) {
         Ok(admitted) if !admitted.added.is_empty() => admitted,
         Err(Refusal::NoFreeValue { message: error, .. }) => {
             let message = "failed to allocate an IP address or node port, so the Service stays pending";
@@ -68,7 +68,7 @@ pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'
         }
         _ => return Ok(()),
     };
-    service_log::log(&service_log::allocations(tracker, &admitted, &[], namespace.as_deref()));
+    service_log::log(&service_log::allocations(&services.live, &admitted, &[], namespace.as_deref()));
     let Admitted { service: new, added, .. } = admitted;
 
     let mut plan = Plan::empty(ServiceKey::new(&*stored.namespace, &*stored.name));
