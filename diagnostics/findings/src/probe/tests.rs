@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rstest::rstest;
 use serde_json::{Value, json};
+use service_client::objects::ObjectKind;
 
 use super::ClientKind::{Backend, Node, Outside, Pod};
 use super::TargetKind::{ClusterIP, Endpoint, LoadBalancer, Name, NodePort, ServicePort};
@@ -122,7 +123,7 @@ impl Cluster {
                 .add(Object::new(group, object["kind"].as_str().unwrap(), object.to_string().as_bytes()))
                 .unwrap();
         }
-        input.snapshot().mark_known(service_client::objects::ObjectKind::Pods);
+        input.snapshot().mark_known(ObjectKind::Pods);
         report(&input.finish(0), &Settings::default(), &plan, results)
     }
 }

@@ -2,6 +2,7 @@
 //! Service.
 
 use rstest::rstest;
+use service_client::objects::ObjectKind;
 
 use super::{
     DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, ingress, input, object,
@@ -315,7 +316,7 @@ fn a_role_alone_does_not_make_a_pod_a_candidate(#[values("app: web", "app: repli
 #[case("Deployment", "No pods were found")]
 fn unreadable_workloads_are_not_called_absent(#[case] unreadable: &'static str, #[case] expected: &str) {
     let mut input = input(Subject::All, STORED_SERVICE, "");
-    input.snapshot().mark_known(service_client::objects::ObjectKind::Pods);
+    input.snapshot().mark_known(ObjectKind::Pods);
     input.mark_related_missing(unreadable, "forbidden".to_owned());
     let report = check(&input.finish(0), &Scope::default(), &Settings::default());
     assert!(report.findings[0].message.contains(expected), "{report:?}");

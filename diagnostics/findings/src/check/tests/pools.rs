@@ -2,6 +2,7 @@
 //! that is stored in a cluster, `check` reads the status conditions.
 
 use rstest::rstest;
+use service_client::objects::ObjectKind;
 
 use super::codes::edited;
 use super::{
@@ -349,7 +350,7 @@ fn advice_depends_on_the_nodes_of_the_cluster(
     let objects = [cluster("192.0.2.10", &[ASSIGNED]), node.unwrap_or_default()].join("\n");
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
     snapshot.is_from_server = true;
-    snapshot.mark_known(service_client::objects::ObjectKind::Nodes);
+    snapshot.mark_known(ObjectKind::Nodes);
     let findings = check(&snapshot, &Scope::default(), &Settings::default()).findings;
     assert!(findings.iter().any(|finding| finding.message.contains(cause)), "{findings:?}");
     assert_eq!(snapshot.may_run_pods(), can_probe);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use service_client::objects::ObjectKind;
 use service_client::protobuf::ContentType;
 use service_endpoints::requests::slices::{self, SliceWrite};
 
