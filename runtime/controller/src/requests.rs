@@ -60,7 +60,7 @@ impl RequestLayer {
         if let Some(parent) = clock::traceparent().and_then(|parent| HeaderValue::try_from(parent).ok()) {
             request.headers_mut().insert(TRACEPARENT, parent);
         }
-        // A component without a Lease notices only by its writes that its server has lost etcd.
+        // A write that hangs shows a component without a Lease that its server has lost etcd.
         if is_write && !request.uri().path().split('/').any(|segment| segment == "events") {
             request.extensions_mut().insert(Essential);
         }

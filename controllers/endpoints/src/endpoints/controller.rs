@@ -213,6 +213,7 @@ impl EndpointsController {
 ///
 /// The first attempt does not ask if the object is older than the deletion that the watch delivered, because such an object cannot belong to
 /// a successor. Asking would delay the deletion by a round trip, in which a user who recreates the Service would still find the old object.
+/// The two versions are comparable only if both kinds are in one etcd. Otherwise this may delete without asking, as upstream always does.
 fn needs_orphan_check(state: &mut State, key: &Key) -> bool {
     let memory = state.memory(key);
     let deleted_at = memory.service_deleted_at.take();

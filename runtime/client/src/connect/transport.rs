@@ -1,16 +1,17 @@
 //! The HTTP stack under every request: TCP, proxies, TLS and the detection of dead connections.
 //!
-//! Reads, watches, Leases and protobuf writes share one HTTP/2 connection, checked with pings. Other writes
+//! Reads, watches, Leases, protobuf writes and a reconcile's deletions share one HTTP/2 connection, checked with pings. Other writes
 //! use a pool of HTTP/1.1 connections. All connections have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
 //!
 //! When an essential request (see `Role`) fails or hangs, the whole connection pool is replaced. Each new pool has a higher
 //! generation number. A replaced pool may lead to a broken server. `trusted_generation` is the oldest pool whose idle watches may stay open;
-//! idle watches on older pools are closed (see `superseded`). The failure of any other request never closes a watch.
+//! idle watches on older pools are closed (see `superseded`). If any other read hangs, the server may merely be overloaded, so its
+//! `/readyz` decides whether the pool is replaced.
 
 use std::{error::Error, sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{HeaderValue, Method, Request, Response, Uri, Version, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 use http_body_util::BodyExt as _;
 use hyper::rt::{Read, Write};
 use hyper_rustls::{DefaultServerNameResolver, FixedServerNameResolver, HttpsConnector, ResolveServerName};
@@ -118,6 +119,7 @@ pub(super) fn build(
         multiplexed_write_permits: Semaphore::new(MAX_MULTIPLEXED_WRITES),
         trusted_generation,
         plugin,
+        readiness_url: format!("{}/readyz", config.cluster_url.to_string().trim_end_matches('/')),
         is_remote_without_tls: plain_http::is_remote_without_tls(config),
     });
     let service = ServiceBuilder::new()
@@ -277,6 +279,7 @@ struct Connections {
     state: Mutex<State>,
     multiplexed_write_permits: Semaphore,
     plugin: Option<PluginToken>,
+    readiness_url: String,
     /// Whether requests reach another host without TLS.
     is_remote_without_tls: bool,
     /// The generation of the oldest pool whose watches may stay open. It advances only after a successful response.
@@ -312,8 +315,14 @@ impl Connections {
             .headers()
             .get(header::CONTENT_TYPE)
             .is_some_and(|media| media == ContentType::Protobuf.as_str());
-        let write_permit = is_protobuf.then(|| self.multiplexed_write_permits.try_acquire().ok()).flatten();
+        // Deletions are rare, so on the other pool each would first wait for a new connection.
+        let is_deletion =
+            request.method() == Method::DELETE && request.extensions().get::<Essential>().is_some();
+        let write_permit =
+            (is_protobuf || is_deletion).then(|| self.multiplexed_write_permits.try_acquire().ok()).flatten();
         let role = Role::of(&request, write_permit.is_some());
+        let is_optional_read = !role.is_essential && request.method() == Method::GET;
+        let optional_read_headers = is_optional_read.then(|| request.headers().clone());
         let (generation, first_generation_after_hang) = {
             let mut state = self.state.lock();
             state.is_monitored |= role.is_essential;
@@ -323,8 +332,13 @@ impl Connections {
             let state = self.state.lock();
             if role.is_multiplexed { (state.pool)(request) } else { (state.write_pool)(request) }
         });
-        let mut pending =
-            PendingRequest { connections: &self, role, generation, sent_at: Some(Instant::now()) };
+        let mut pending = PendingRequest {
+            connections: &self,
+            role,
+            generation,
+            optional_read_headers,
+            sent_at: Some(Instant::now()),
+        };
         let Ok(response) = timeout(HEADERS_TIMEOUT, response).await else {
             return Err(format!("timed out after {HEADERS_TIMEOUT:?}").into());
         };
@@ -381,6 +395,25 @@ impl Connections {
         state.first_generation_after_hang = state.first_generation_after_hang.max(generation + 1);
     }
 
+    /// Replaces the pool of `generation` if its server reports that it is unready, as one without etcd does. API Priority and Fairness
+    /// does not queue this request, so an overloaded server keeps its watches. `headers` carry the credentials.
+    async fn leave_if_unready(self: Arc<Self>, generation: u64, headers: HeaderMap) {
+        let Ok(mut request) = Request::get(&self.readiness_url).body(Body::empty()) else { return };
+        *request.headers_mut() = headers;
+        let response = {
+            let state = self.state.lock();
+            if state.generation != generation {
+                return;
+            }
+            (state.pool)(request)
+        };
+        if let Ok(Ok(response)) = timeout(HEADERS_TIMEOUT, response).await
+            && response.status() == StatusCode::INTERNAL_SERVER_ERROR
+        {
+            self.replace_hung_pool(generation);
+        }
+    }
+
     /// Called after an idle watch on a replaced pool was closed. Reports a lost connection if a request hung on that pool. A pool that was
     /// replaced after a graceful `GOAWAY` is not reported.
     fn report_silence(&self, generation: u64) {
@@ -431,9 +464,11 @@ fn is_unprocessed(error: &(dyn Error + 'static)) -> bool {
 /// Detects a request that hangs. When a caller times out, it drops the request's future, which drops this guard. If the request had waited
 /// for at least `HANG_THRESHOLD`, it counts as failed.
 struct PendingRequest<'a> {
-    connections: &'a Connections,
+    connections: &'a Arc<Connections>,
     role: Role,
     generation: u64,
+    /// The request's headers, if it is a read that is not essential.
+    optional_read_headers: Option<HeaderMap>,
     /// When the request was sent, or `None` once it has completed.
     sent_at: Option<Instant>,
 }
@@ -442,6 +477,9 @@ impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         if self.sent_at.is_some_and(|sent_at| sent_at.elapsed() >= HANG_THRESHOLD) {
             self.connections.on_failure(self.role, || self.connections.replace_hung_pool(self.generation));
+            if let Some(headers) = self.optional_read_headers.take() {
+                tokio::spawn(Arc::clone(self.connections).leave_if_unready(self.generation, headers));
+            }
         }
     }
 }

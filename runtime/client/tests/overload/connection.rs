@@ -10,11 +10,11 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use futures::{StreamExt as _, stream};
-use http::{Request, Uri};
+use http::{Request, StatusCode, Uri};
 use k8s_openapi::apimachinery::pkg::version::Info;
 use rstest::rstest;
 use serde_json::json;
-use service_client::connect::{ClientHooks, connect};
+use service_client::connect::{ClientHooks, Essential, connect};
 use service_client::objects::{Lenient, NodeWire, PodWire, Watched};
 use service_client::protobuf::ContentType;
 use service_client::watch::guard::Guard;
@@ -39,12 +39,17 @@ struct Gateway {
 impl Gateway {
     /// The requests that start with `held` get no response. Those that start with `/reset` get a response that breaks off.
     async fn start(held: &'static str) -> Self {
+        Self::with_readiness(held, StatusCode::OK).await
+    }
+
+    async fn with_readiness(held: &'static str, readiness: StatusCode) -> Self {
         let (recorder, requests) = watch::channel(Vec::new());
         let router =
             Router::new().fallback(move |ConnectInfo(peer): ConnectInfo<SocketAddr>, uri: Uri| async move {
                 let uri = uri.path_and_query().unwrap().as_str().replace("?&", "?");
                 recorder.send_modify(|requests| requests.push((uri.clone(), peer)));
-                match uri.as_str() {
+                let status = if uri == "/readyz" { readiness } else { StatusCode::OK };
+                let body: Body = match uri.as_str() {
                     "/reset" => Body::from_stream(stream::iter([Ok("{"), Err(io::Error::other("reset"))])),
                     "/version" => serde_json::to_vec(&Info::default()).unwrap().into(),
                     uri if uri.starts_with(held) => std::future::pending().await,
@@ -52,7 +57,8 @@ impl Gateway {
                         Body::from_stream(stream::pending::<io::Result<String>>())
                     }
                     _ => r#"{"metadata":{"resourceVersion":"7"},"items":[]}"#.into(),
-                }
+                };
+                (status, body)
             });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let cluster = json!({"server": format!("https://{}", listener.local_addr().unwrap()), "insecure-skip-tls-verify": true});
@@ -159,6 +165,32 @@ async fn an_optional_request_that_times_out_closes_no_watch(
     let gateway = Gateway::start(uri).await;
     gateway.abandon(method, uri, seconds).await;
     gateway.assert_watch_is_kept().await;
+}
+
+#[rstest]
+#[case::overloaded(StatusCode::OK, false)]
+#[case::hidden_by_a_gateway(StatusCode::FORBIDDEN, false)]
+#[case::without_etcd(StatusCode::INTERNAL_SERVER_ERROR, true)]
+#[tokio::test]
+async fn the_watches_leave_a_server_that_holds_a_read_only_if_it_is_unready(
+    #[case] readiness: StatusCode,
+    #[case] leaves: bool,
+) {
+    let namespace = "/api/v1/namespaces/shop";
+    let gateway = Gateway::with_readiness(namespace, readiness).await;
+    gateway.abandon("GET", namespace, 3).await;
+    gateway.receives(1, "/readyz").await;
+    assert_eq!(gateway.connections_of("/readyz"), gateway.connections_of(WATCH_OF_PODS));
+    gateway.settle().await;
+    if leaves { gateway.assert_watch_moves().await } else { gateway.assert_watch_is_kept().await }
+}
+
+#[tokio::test]
+async fn the_deletion_of_a_reconcile_needs_no_new_connection() {
+    let (gateway, endpoints) = (Gateway::start(SAMPLE).await, "/api/v1/namespaces/shop/endpoints/web");
+    let request = Request::delete(endpoints).extension(Essential).body(Vec::new()).unwrap();
+    gateway.client.request_text(request).await.unwrap();
+    assert_eq!(gateway.connections_of(endpoints), gateway.connections_of(WATCH_OF_PODS));
 }
 
 #[tokio::test]

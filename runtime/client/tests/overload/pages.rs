@@ -248,6 +248,19 @@ async fn pages_stay_small_after_a_large_page_has_timed_out(
 }
 
 #[rstest]
+#[tokio::test(start_paused = true)]
+async fn pages_shrink_after_one_of_the_usual_size_has_timed_out(
+    #[values(&[], &[2])] throttled: &'static [usize],
+) {
+    // A page of 200 of the later pods takes 30 s.
+    let sizes = [vec![10; 200], vec![5000; 600]].concat();
+    let server =
+        Server { throttled, chunk_time: Duration::from_secs(2), ..Server::new(ContentType::Protobuf, sizes) };
+    let limits = limits(&server.list::<PodWire>().await);
+    assert_eq!((&limits[..2], &limits[2..]), (&[200, 500][..], &vec![200; 4 + throttled.len()][..]));
+}
+
+#[rstest]
 #[case::protobuf(ContentType::Protobuf, 32 * MIB, QUEUE)]
 #[case::json(ContentType::Json, 16 * MIB, QUEUE)]
 #[case::idle_server(ContentType::Protobuf, 32 * MIB, Duration::ZERO)]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{Request, Response, header};
 use http_body_util::{BodyExt as _, Full};
 use kube::client::Body;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tower::{BoxError, service_fn};
 
 use super::body::{self, WatcherBody};
@@ -130,6 +130,7 @@ impl Guard {
             let paging = self.state.lock().paging;
             let limit = paging.next_limit(first_limit).min(ceiling);
             let max_bytes = if limit > first_limit { paging.max_bytes() } else { usize::MAX };
+            let sent = Instant::now();
             match request::page(incoming.client, &incoming.uri_with_limit(Some(limit)), &accept, max_bytes)
                 .await
             {
@@ -140,7 +141,7 @@ impl Guard {
                     if is_throttled {
                         self.state.lock().paging.throttled();
                     } else {
-                        self.state.lock().paging.page_failed(limit, first_limit);
+                        self.state.lock().paging.page_failed(limit, first_limit, sent.elapsed());
                     }
                     let wait = backoff.after(&busy);
                     self.observer.on_failure(self.kind, &busy.into(), wait);
@@ -151,7 +152,7 @@ impl Guard {
                     return Err(expired);
                 }
                 Err(error) => {
-                    self.state.lock().paging.page_failed(limit, first_limit);
+                    self.state.lock().paging.page_failed(limit, first_limit, sent.elapsed());
                     return Err(error);
                 }
             }

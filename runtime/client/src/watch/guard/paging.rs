@@ -36,7 +36,8 @@ pub(crate) struct Paging {
     /// The number of objects in the previous page.
     objects: usize,
     is_overloaded: bool,
-    has_large_page_failed: bool,
+    /// The most objects in a page since one has failed.
+    ceiling: Option<usize>,
 }
 
 impl Paging {
@@ -54,9 +55,14 @@ impl Paging {
         self.is_overloaded = true;
     }
 
-    /// Records that a page timed out or broke off. If it was large, it might do so in every attempt, so the pages stop growing.
-    pub(super) fn page_failed(&mut self, limit: usize, first_limit: usize) {
-        self.has_large_page_failed |= limit > self.usual_limit(first_limit);
+    /// Records that a page timed out or broke off. If it was large or slow, it might do so in every attempt, so the pages shrink.
+    pub(super) fn page_failed(&mut self, limit: usize, first_limit: usize, elapsed: Duration) {
+        let usual_limit = self.usual_limit(first_limit);
+        if limit > usual_limit {
+            self.ceiling = Some(usual_limit);
+        } else if elapsed > MAX_TRANSFER {
+            self.ceiling = Some(first_limit);
+        }
     }
 
     /// The size at which the next page is abandoned and requested with fewer objects. A JSON page is copied while it is decoded.
@@ -71,8 +77,8 @@ impl Paging {
     pub(super) fn next_limit(&self, first_limit: usize) -> usize {
         let Measured { bytes, transfer, .. } = self.previous;
         let Some(object_size) = bytes.checked_div(self.objects) else { return self.usual_limit(first_limit) };
-        let may_grow = self.is_overloaded && !self.has_large_page_failed;
-        let mut wanted = if may_grow { MAX_LIMIT } else { self.usual_limit(first_limit) };
+        let unhindered = if self.is_overloaded { MAX_LIMIT } else { self.usual_limit(first_limit) };
+        let mut wanted = self.ceiling.unwrap_or(unhindered);
         if transfer > SLOW_TRANSFER {
             wanted = wanted.min(self.objects);
         }
