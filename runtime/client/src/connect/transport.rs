@@ -5,7 +5,7 @@
 //!
 //! When an essential request (see `Role`) fails or hangs, the whole connection pool is replaced. Each new pool has a higher
 //! generation number. A replaced pool may lead to a broken server. `trusted_generation` is the oldest pool whose idle watches may stay open;
-//! idle watches on older pools are closed (see `superseded`). If any other read hangs, the server may merely be overloaded, so its
+//! idle watches on older pools are closed (see `superseded`). If any other read is slow, the server may merely be overloaded, so its
 //! `/readyz` decides whether the pool is replaced.
 
 use std::{error::Error, sync::Arc, time::Duration};
@@ -337,12 +337,13 @@ impl Connections {
             role,
             generation,
             optional_read_headers,
-            sent_at: Some(Instant::now()),
+            sent_at: Instant::now(),
+            is_complete: false,
         };
         let Ok(response) = timeout(HEADERS_TIMEOUT, response).await else {
             return Err(format!("timed out after {HEADERS_TIMEOUT:?}").into());
         };
-        pending.sent_at = None;
+        pending.is_complete = true;
         drop((pending, write_permit));
         let response = response.inspect_err(|_| self.on_failure(role, || self.replace_pool(generation)))?;
         // Whatever the reason for a new HTTP/2 connection, Lease renewals use it from now on, so the watches must move to it too.
@@ -469,17 +470,21 @@ struct PendingRequest<'a> {
     generation: u64,
     /// The request's headers, if it is a read that is not essential.
     optional_read_headers: Option<HeaderMap>,
-    /// When the request was sent, or `None` once it has completed.
-    sent_at: Option<Instant>,
+    sent_at: Instant,
+    is_complete: bool,
 }
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        if self.sent_at.is_some_and(|sent_at| sent_at.elapsed() >= HANG_THRESHOLD) {
+        if self.sent_at.elapsed() < HANG_THRESHOLD {
+            return;
+        }
+        if !self.is_complete {
             self.connections.on_failure(self.role, || self.connections.replace_hung_pool(self.generation));
-            if let Some(headers) = self.optional_read_headers.take() {
-                tokio::spawn(Arc::clone(self.connections).leave_if_unready(self.generation, headers));
-            }
+        }
+        // A complete read counts too, because a server without etcd responds with a 504 in the end.
+        if let Some(headers) = self.optional_read_headers.take() {
+            tokio::spawn(Arc::clone(self.connections).leave_if_unready(self.generation, headers));
         }
     }
 }

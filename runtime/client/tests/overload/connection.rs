@@ -48,7 +48,14 @@ impl Gateway {
             Router::new().fallback(move |ConnectInfo(peer): ConnectInfo<SocketAddr>, uri: Uri| async move {
                 let uri = uri.path_and_query().unwrap().as_str().replace("?&", "?");
                 recorder.send_modify(|requests| requests.push((uri.clone(), peer)));
-                let status = if uri == "/readyz" { readiness } else { StatusCode::OK };
+                let status = match uri.as_str() {
+                    "/readyz" => readiness,
+                    "/timeout" => {
+                        skip(3).await;
+                        StatusCode::GATEWAY_TIMEOUT
+                    }
+                    _ => StatusCode::OK,
+                };
                 let body: Body = match uri.as_str() {
                     "/reset" => Body::from_stream(stream::iter([Ok("{"), Err(io::Error::other("reset"))])),
                     "/version" => serde_json::to_vec(&Info::default()).unwrap().into(),
@@ -175,10 +182,15 @@ async fn an_optional_request_that_times_out_closes_no_watch(
 async fn the_watches_leave_a_server_that_holds_a_read_only_if_it_is_unready(
     #[case] readiness: StatusCode,
     #[case] leaves: bool,
+    #[values(false, true)] server_gives_up: bool,
 ) {
     let namespace = "/api/v1/namespaces/shop";
     let gateway = Gateway::with_readiness(namespace, readiness).await;
-    gateway.abandon("GET", namespace, 3).await;
+    if server_gives_up {
+        gateway.client.request_text(Request::get("/timeout").body(Vec::new()).unwrap()).await.unwrap_err();
+    } else {
+        gateway.abandon("GET", namespace, 3).await;
+    }
     gateway.receives(1, "/readyz").await;
     assert_eq!(gateway.connections_of("/readyz"), gateway.connections_of(WATCH_OF_PODS));
     gateway.settle().await;
