@@ -124,7 +124,7 @@ fn without_a_configuration_the_proxy_needs_a_mode(
 ) {
     let values = "--set proxy.enabled=true,proxy.apiServer.host=api,proxy.clusterCIDRs[0]=10.9.0.0/16";
     let error = template(&format!("{values} {flags}")).unwrap_err();
-    assert!(error.contains("proxy.mode is required") && error.contains("used nftables"), "{error}");
+    assert!(error.contains("proxy.mode is required") && error.contains("primary addresses"), "{error}");
     for remedy in ["mode=iptables", "configMap=mine", "extraArgs[0]=--config=/mine.yaml"] {
         template(&format!("{values} {flags} --set proxy.{remedy}")).unwrap();
     }
