@@ -348,12 +348,6 @@ impl PortLedger {
             self.space.remove(port);
         }
     }
-
-    /// Bytes on the heap, without the keys of Services.
-    pub fn heap_bytes(&self) -> usize {
-        // A B-tree node is at least half full.
-        self.space.heap_bytes() + self.holders.len() * 2 * size_of::<(u16, Holders)>()
-    }
 }
 
 #[cfg(test)]

@@ -162,8 +162,4 @@ impl PortSpace {
     pub(super) fn bands(&self, name: &str) -> Option<Bands> {
         self.ranges.iter().find(|range| range.name == name).map(|range| range.bands)
     }
-
-    pub(super) fn heap_bytes(&self) -> usize {
-        self.segments.heap_bytes() + self.ranges.capacity() * size_of::<NamedRange>()
-    }
 }

@@ -62,7 +62,6 @@ impl Default for Settings {
 }
 
 /// The ledger, its watches, and the controllers that use it. The controllers run only while this replica is the leader.
-#[derive(Debug)]
 pub struct LedgerControllers {
     runtime: Runtime,
     settings: Settings,

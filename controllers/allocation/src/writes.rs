@@ -36,12 +36,6 @@ pub(crate) struct Server {
     ports: Api<Stored<NodePort>>,
 }
 
-impl std::fmt::Debug for Server {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Server").finish_non_exhaustive()
-    }
-}
-
 /// The result of reading a record into the cache.
 #[derive(Debug)]
 pub(crate) struct Refreshed {

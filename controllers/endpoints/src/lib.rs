@@ -229,9 +229,3 @@ async fn tick_log(context: Arc<Context>) {
         context.state.lock().log().tick();
     }
 }
-
-impl std::fmt::Debug for EndpointControllers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EndpointControllers").field("watches", &self.watches).finish_non_exhaustive()
-    }
-}

@@ -1,6 +1,6 @@
 //! Creates the web UI.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::Router;
 use kube::Client;
@@ -19,12 +19,6 @@ const CHECK_PAUSE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct WebUi {
     pub(crate) shared: Arc<Shared>,
-}
-
-impl fmt::Debug for WebUi {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("WebUi").field("settings", &self.shared.settings).finish_non_exhaustive()
-    }
 }
 
 impl WebUi {

@@ -39,12 +39,6 @@ pub struct KubeApi {
     rejects_protobuf: AtomicBool,
 }
 
-impl std::fmt::Debug for KubeApi {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KubeApi").finish_non_exhaustive()
-    }
-}
-
 impl KubeApi {
     /// A client that sends at most `qps` requests a second, with bursts of `burst`. If `qps` is not positive, there is no limit.
     /// The client sends writes only while `leadership` permits them.

@@ -53,7 +53,6 @@ pub struct Runtime {
 }
 
 /// The state that is shared by the tasks of a `Runtime` and of its siblings (see `Runtime::sibling`).
-#[derive(Debug)]
 struct Shared {
     reports: Reports,
     outage: Arc<Outage>,
@@ -67,7 +66,6 @@ pub struct Watch {
     status: Arc<WatchStatus>,
 }
 
-#[derive(Debug)]
 struct WatchStatus {
     shared: Arc<Shared>,
     /// Cancelled when the first list is complete, or the kind turns out not to be served.
@@ -362,12 +360,6 @@ impl Runtime {
 async fn all_listed(watches: Vec<Watch>) {
     for watch in watches {
         watch.status.listed.cancelled().await;
-    }
-}
-
-impl std::fmt::Debug for Runtime {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Runtime").finish_non_exhaustive()
     }
 }
 

@@ -51,12 +51,6 @@ struct Shared {
     listener: Listener,
 }
 
-impl std::fmt::Debug for Ledger {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Ledger").finish_non_exhaustive()
-    }
-}
-
 impl Ledger {
     /// An empty ledger. `node_ports` applies unless the API server's answer or a NodePortRange named `kubernetes` replaces it. `listener` is
     /// notified of every change, outside of any lock.

@@ -10,7 +10,6 @@ use service_api::keys;
 use service_client::objects::metadata::{Seconds, rfc3339};
 use service_client::objects::{IdentityWire, ObjectKind, stored};
 use service_client::text::Text;
-use service_client::watch::stream::Followed;
 
 /// The reason of the Ready condition of a range that is being deleted.
 pub(crate) const TERMINATING: &str = "Terminating";
@@ -54,12 +53,6 @@ impl<'de> Deserialize<'de> for ServiceCidr {
             }
         };
         Ok(Self { metadata, spec, status, unreadable })
-    }
-}
-
-impl Followed for ServiceCidr {
-    fn decoding_error(&self) -> Option<(IdentityWire, &str)> {
-        self.unreadable.as_deref().map(|error| (IdentityWire::from(&self.metadata), error))
     }
 }
 

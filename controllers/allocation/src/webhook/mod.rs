@@ -83,12 +83,6 @@ pub struct Webhook {
     metrics: WebhookMetrics,
 }
 
-impl std::fmt::Debug for Webhook {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Webhook").finish_non_exhaustive()
-    }
-}
-
 impl Webhook {
     /// A webhook with an empty cache, which [`crate::ledger::watch_cluster`] fills.
     pub fn new(settings: &Settings, metrics: WebhookMetrics) -> Self {

@@ -56,12 +56,6 @@ pub struct Replica {
     queue: mpsc::Sender<Queued>,
 }
 
-impl std::fmt::Debug for Replica {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Replica").finish_non_exhaustive()
-    }
-}
-
 impl Replica {
     /// A replica that shares its claims in the Lease `namespace/lease`. No rule rejects the Services of that namespace. The future makes the
     /// decisions; it has to be polled, and ends when the last clone of the replica is dropped.

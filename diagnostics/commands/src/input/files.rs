@@ -54,12 +54,6 @@ impl Default for Options<'_> {
     }
 }
 
-impl std::fmt::Debug for Options<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Options").field("keep_going", &self.keep_going).finish_non_exhaustive()
-    }
-}
-
 /// Passes every object in files, directories and archives to `sink`, in order; `-` is standard input.
 ///
 /// Fails on a damaged object. Also fails if the paths hold no Kubernetes object, but an empty list of paths is not an error.

@@ -3,7 +3,6 @@
 //! The counts are derived from the values that a Service requested and from the result of the allocation. Counting has no effect on
 //! allocation. The ledger is the allocator's table of allocated values.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -59,12 +58,6 @@ pub(crate) struct Attempts {
     durations: Family<RangeLabels, Histogram>,
     ports: Family<PortLabels, Counter>,
     port_failures: Family<PortLabels, Counter>,
-}
-
-impl fmt::Debug for Attempts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Attempts")
-    }
 }
 
 impl Default for Attempts {

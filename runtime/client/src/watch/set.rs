@@ -75,9 +75,3 @@ impl WatchSet {
         }
     }
 }
-
-impl std::fmt::Debug for WatchSet {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WatchSet").field("tasks", &self.tasks.len()).finish_non_exhaustive()
-    }
-}

@@ -14,12 +14,6 @@ use super::attempt::{Attempt, WriteTarget};
 #[derive(Clone)]
 pub struct Patcher(pub(crate) kube::Client);
 
-impl std::fmt::Debug for Patcher {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Patcher").finish_non_exhaustive()
-    }
-}
-
 #[derive(Deserialize)]
 struct Stored {
     metadata: IdentityWire,

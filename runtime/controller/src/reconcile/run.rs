@@ -65,7 +65,7 @@ fn shadow(api: &KubeApi) -> Option<&Arc<dyn Shadow>> {
 }
 
 /// Where reconciles are reported.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Reports {
     pub(crate) api: Arc<KubeApi>,
     pub(crate) metrics: Metrics,
