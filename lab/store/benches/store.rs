@@ -71,11 +71,8 @@ impl Templates {
 }
 
 fn options(directory: Option<&TempDir>) -> StoreOptions {
-    let options = StoreOptions::in_memory(["services", "ipaddresses"]);
-    match directory {
-        Some(directory) => options.with_data_dir(directory.path()),
-        None => options,
-    }
+    let data_dir = directory.map(|directory| directory.path().to_owned());
+    StoreOptions { data_dir, ..StoreOptions::in_memory(["services", "ipaddresses"]) }
 }
 
 fn put_pair(store: &Store<CountingIndex>, (service, address): (Value, Value)) -> Arc<Stored> {

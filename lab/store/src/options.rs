@@ -22,13 +22,6 @@ impl StoreOptions {
             history: History::default(),
         }
     }
-
-    /// Makes the store persistent in `data_dir`.
-    #[must_use]
-    pub fn with_data_dir(mut self, data_dir: impl Into<PathBuf>) -> Self {
-        self.data_dir = Some(data_dir.into());
-        self
-    }
 }
 
 /// The limits of the event log of one resource. The oldest events are evicted first, and a watch that still needs them gets `Gone`.

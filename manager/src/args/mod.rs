@@ -9,7 +9,6 @@ pub(crate) mod help;
 mod install_crds;
 mod lab;
 pub(crate) mod proxy;
-mod reference;
 mod run;
 mod service_ranges;
 mod shell;
@@ -34,7 +33,6 @@ use service_commands::verify::args::VerifyArgs;
 
 pub use proxy::ProxyArgs;
 pub(crate) use proxy::{DetectLocalMode, ProxyFlag, RuleFormat};
-pub use reference::reference;
 pub use run::RunArgs;
 pub(crate) use run::{DiffArgs, LeaseArgs, LeaseError, RepairMode, ServingArgs, SyncArgs};
 pub(crate) use service_api::duration::GoDuration;

@@ -27,8 +27,12 @@ impl Index for NoIndex {
     fn apply(&mut self, _change: &ObjectChange<'_>) {}
 }
 
+fn on_disk(resources: &[&str], path: &Path) -> StoreOptions {
+    StoreOptions { data_dir: Some(path.to_owned()), ..StoreOptions::in_memory(resources.iter().copied()) }
+}
+
 fn open(path: &Path) -> Result<Store<NoIndex>, StoreError> {
-    Store::open(&StoreOptions::in_memory(["pods"]).with_data_dir(path), NoIndex)
+    Store::open(&on_disk(&["pods"], path), NoIndex)
 }
 
 fn open_error(path: &Path) -> StoreError {
@@ -226,11 +230,11 @@ fn a_crash_between_two_renames_loses_nothing(#[values("found", "objects.failed")
 #[test]
 fn objects_of_a_resource_that_is_not_served_are_kept() {
     let directory = directory_after_kill(3);
-    let without_pods = StoreOptions::in_memory(["services"]).with_data_dir(directory.path());
+    let without_pods = on_disk(&["services"], directory.path());
     let error = Store::open(&without_pods, NoIndex).err().unwrap();
     std::assert_matches!(error, StoreError::UnknownResource { resource, .. } if resource == "pods");
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
-    let with_pods = StoreOptions::in_memory(["services", "pods"]).with_data_dir(directory.path());
+    let with_pods = on_disk(&["services", "pods"], directory.path());
     assert_eq!(Store::open(&with_pods, NoIndex).unwrap().read(|view| view.stats(ResourceId(1)).objects), 3);
 }
 
@@ -240,7 +244,7 @@ fn objects_of_a_resource_that_is_not_served_are_kept() {
 #[case(&["a\0b"])]
 fn invalid_resource_names_are_rejected(#[case] names: &[&str]) {
     let directory = TempDir::new().unwrap();
-    let options = StoreOptions::in_memory(names.iter().copied()).with_data_dir(directory.path());
+    let options = on_disk(names, directory.path());
     std::assert_matches!(Store::open(&options, NoIndex).err(), Some(StoreError::Options(_)));
 }
 

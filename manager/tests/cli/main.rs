@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod reference;
+
 use std::{
     os::unix::fs::PermissionsExt as _,
     path::Path,
@@ -12,7 +14,8 @@ use std::{
 
 use rstest::rstest;
 use rustix::process::{Pid, Signal, kill_process};
-use service_controller_manager::args::reference;
+
+use crate::reference::reference;
 
 fn run_binary(arguments: &[&str]) -> (Option<i32>, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_service-controller-manager"));

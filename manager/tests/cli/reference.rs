@@ -3,8 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory as _};
-
-use super::Cli;
+use service_controller_manager::args::Cli;
 
 const HEAD: &str = "\
 # Command line
@@ -15,7 +14,7 @@ Every flag has an environment variable. If both are set, the flag takes preceden
 ";
 
 /// Returns the command-line reference in Markdown.
-pub fn reference() -> String {
+pub(crate) fn reference() -> String {
     let mut page = HEAD.to_owned();
     let mut root = Cli::command();
     root.build();
