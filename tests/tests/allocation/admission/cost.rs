@@ -190,7 +190,7 @@ async fn the_time_of_a_create_next_to_many_pools_that_only_reserve() {
     assert_eq!(address_of(&many.create("db", "s7", &json!({})).await), "10.96.0.9");
 }
 
-/// `SCM_TEST_EXPORTED` is the number of exported Services.
+/// `SCM_TEST_EXPORTED` is the number of exported Services, at most 32,766.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs KUBEBUILDER_ASSETS and kubectl"]
 async fn the_longest_create_while_an_export_is_applied_and_deleted() {
@@ -205,13 +205,16 @@ async fn the_longest_create_while_an_export_is_applied_and_deleted() {
     }
     std::fs::write(shell.directory().join("backup.json"), backup).unwrap();
     shell.ok("service-controller-manager ranges --export -f backup.json > export.yaml");
+    // The webhook rejects a create whose address is reserved while it is in flight, so the timed creates stay clear of the export.
+    cluster.create_team_pool("timed", json!({"addresses": ["10.96.128.0/17"]})).await;
+    cluster.wait_until_synced().await;
     for verb in ["apply", "delete"] {
         let stop = tokio_util::sync::CancellationToken::new();
         let (target, stopped) = (cluster.server.target.clone(), stop.clone());
         let creates = tokio::spawn(async move {
             let mut longest = Duration::ZERO;
             for _ in (0..3000).take_while(|_| !stopped.is_cancelled()) {
-                longest = longest.max(time_creates(&target, "default", 1, 1).await[0]);
+                longest = longest.max(time_creates(&target, "timed", 1, 1).await[0]);
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             longest
