@@ -50,6 +50,21 @@ fn a_pool_that_only_reserves_affects_only_its_service() {
     assert_eq!((ip(&postgres).as_str(), port(&postgres)), ("10.96.0.200", 30032));
 }
 
+#[rstest]
+#[case("Allowed", 63)]
+#[case("Forbidden", 9)]
+fn a_pool_that_only_reserves_lowers_the_free_count_of_a_range_by_its_reservation(
+    #[case] fallback: &str,
+    #[case] expected: u64,
+    #[values(-1, 0, 1)] priority: i32,
+) {
+    let all =
+        pool("all", json!({"nodePorts": ports(30000, 30009), "fallback": fallback, "priority": priority}));
+    let cluster = Cluster::new(&[all, pin("a-pin", &[reservation("postgres", 30002)])]);
+    let counts = cluster.policy().availability_in_port_range(crate::port::DEFAULT_RANGE).unwrap();
+    assert_eq!(counts.total_free(), expected);
+}
+
 #[test]
 fn an_expired_reservation_frees_its_value_and_is_neither_blocked_nor_listed() {
     let mut expiring = reservation("postgres", 30032);
