@@ -46,11 +46,13 @@ pub(super) fn admit(
 
     let mut findings = check(&snapshot, &Scope::default(), &settings).findings;
     findings.retain(|found| (&*found.namespace, &*found.name) == (request.namespace(), request.name()));
-    if let Some(rejected) = findings.iter().find(|found| found.code == "Rejected") {
-        return Response { result: Err(rejected.message.clone()), warnings: Vec::new() };
-    }
     // This finding is about the annotation, whether or not its pool exists.
     findings.retain(|found| found.code != "RequiredPoolNotEnforced");
+    let rejection = findings.extract_if(.., |found| found.code == "Rejected").next();
+    let warnings = findings.iter().map(|found| format!("{}: {}", found.code, found.message)).collect();
+    if let Some(rejection) = rejection {
+        return Response { result: Err(rejection.message), warnings };
+    }
     let explained = explain::service(&snapshot, request.namespace(), request.name(), &settings).unwrap();
     let (health_check, ports): (Vec<_>, Vec<_>) =
         explained.ports.iter().partition(|port| port.name == "healthCheckNodePort");
@@ -62,6 +64,5 @@ pub(super) fn admit(
         .iter()
         .map(|port| json!({"name": port.name, "port": port.port, "nodePort": port.node_port}))
         .collect();
-    let warnings = findings.into_iter().map(|found| format!("{}: {}", found.code, found.message));
-    Response { result: Ok(service), warnings: warnings.collect() }
+    Response { result: Ok(service), warnings }
 }

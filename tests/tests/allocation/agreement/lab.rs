@@ -193,13 +193,15 @@ impl Lab {
         events.sort_by_key(|event| event["message"].to_string());
         let message = |event: &Value| event["message"].as_str().unwrap().to_owned();
         let is_pending = !missing_values(spec_of(&decode(&service))).is_empty();
-        if is_pending {
-            let cause =
-                events.iter().find(|event| PENDING_REASONS.iter().any(|reason| event["reason"] == *reason));
-            return (Response { result: Err(cause.map_or_default(message)), warnings: Vec::new() }, true);
-        }
+        let result = if is_pending {
+            let is_cause =
+                |event: &mut Value| PENDING_REASONS.iter().any(|reason| event["reason"] == *reason);
+            Err(events.extract_if(.., is_cause).next().as_ref().map_or_default(message))
+        } else {
+            Ok(service)
+        };
         response.warnings.extend(events.iter().map(message));
-        (Response { result: Ok(service), ..response }, false)
+        (Response { result, ..response }, is_pending)
     }
 }
 

@@ -14,7 +14,9 @@ use super::script::Request;
 const RULES: &[(&str, &str)] = &[
     ("require-pool", "a pool is required"),
     ("but is still allocated", "the reserved value is taken"),
-    ("failed to allocate a ", "no value is free"),
+    ("failed to allocate a serviceIP", NO_ADDRESS),
+    ("failed to allocate a nodePort", NO_PORT),
+    ("failed to allocate a HealthCheck", NO_PORT),
     ("is reserved for", "reserved"),
     ("is cooling down", "cooling down"),
     ("is exclusive to other Services", "exclusive"),
@@ -26,6 +28,8 @@ const RULES: &[(&str, &str)] = &[
     ("cannot be allocated to a Service", "out of range"),
     ("Duplicate value", "invalid"),
 ];
+pub(super) const NO_ADDRESS: &str = "no address is free";
+const NO_PORT: &str = "no node port is free";
 
 /// The kind of a warning, an Event or a finding, by the first phrase that it contains.
 const WARNINGS: &[(&str, &str)] = &[
@@ -51,7 +55,7 @@ const WARNINGS: &[(&str, &str)] = &[
 const HOLDER: &str = "holder";
 
 /// The findings that are not about admission. The script's Services cause none of the API server's own warnings.
-const UNRELATED: &[&str] = &["NoPods: "];
+const UNRELATED: &[&str] = &["NoPods: ", "LoadBalancerPending: "];
 
 /// The Service with its values, or the message that rejects it, and the warnings.
 pub(super) struct Response {
@@ -87,6 +91,10 @@ pub(super) fn values(service: &Value) -> Vec<pools::Value> {
 
 fn classify(table: &[(&str, &'static str)], message: &str) -> Option<&'static str> {
     table.iter().find(|(phrase, _)| message.contains(phrase)).map(|(_, class)| *class)
+}
+
+pub(super) fn rule_behind(rejection: &str) -> Option<&'static str> {
+    classify(RULES, rejection)
 }
 
 impl Outcome {
@@ -170,7 +178,7 @@ impl Outcome {
     }
 
     pub(super) fn cannot_choose(&self) -> bool {
-        self.is_rejected_as("no value is free") || self.is_rejected_as("the reserved value is taken")
+        [NO_ADDRESS, NO_PORT, "the reserved value is taken"].iter().any(|rule| self.is_rejected_as(rule))
     }
 
     pub(super) fn agrees(&self, webhook: &Self, request: &Request) -> bool {

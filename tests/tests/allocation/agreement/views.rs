@@ -17,6 +17,7 @@ use service_lab_apiserver::registry::Allocation;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
 
 use super::lab::Lab;
+use super::outcome::{NO_ADDRESS, rule_behind};
 use super::script::{self, Request, Script, own_object, service};
 
 /// What the views show of a cluster.
@@ -165,10 +166,14 @@ async fn is_granted(lab: &Lab, value: Value, services: &[Json]) -> bool {
         for spec in &specs {
             let mut new = service.clone();
             new["spec"] = spec.clone();
-            match lab.dry_run(&Request { new, old: None }).await.result {
-                Ok(_) => return true,
-                Err(message) if message.contains("failed to allocate a ") => {}
-                Err(_) => continue 'services,
+            let Err(message) = lab.dry_run(&Request { new, old: None }).await.result else { return true };
+            match rule_behind(&message) {
+                Some(NO_ADDRESS) => {}
+                Some(
+                    "taken" | "reserved" | "cooling down" | "exclusive" | "outside the pool" | "excluded"
+                    | "out of range",
+                ) => continue 'services,
+                _ => panic!("a request for {value} is rejected for an unrelated reason: {message}"),
             }
         }
         panic!("{service} can get no cluster IP");
