@@ -359,7 +359,7 @@ impl Policy<'_> {
             for (mode, segment) in self.ledger.segments_of(kind).within(keys.clone()) {
                 runs.extend(parts.split(segment.0.max(keys.start), segment.1.min(keys.end)).map(
                     |(pool, keys)| {
-                        let pool = pool.filter(|id| Some(*id) != self.pools.unpooled);
+                        let pool = self.pools.named(pool);
                         let is_confined = confining
                             .is_some_and(|confining| self.pools.is_confined(confining, pool))
                             || pool.is_some_and(|id| self.pools.displacing_pool(kind, id).is_some());

@@ -301,7 +301,12 @@ impl Pools {
     }
 
     fn pool_at(&self, kind: Kind, key: Key) -> Option<PoolId> {
-        self.parts.get(&kind)?.pool_of(key).filter(|id| Some(*id) != self.unpooled)
+        self.named(self.parts.get(&kind)?.pool_of(key))
+    }
+
+    /// The pool of a part, unless it is the nameless pool of the values that are in no pool.
+    fn named(&self, pool: Option<PoolId>) -> Option<PoolId> {
+        pool.filter(|id| Some(*id) != self.unpooled)
     }
 
     /// The pools that have ranges, in order of precedence.
