@@ -156,6 +156,12 @@ pub fn admit(request: &Request<'_>, choose: Choose<'_>, rng: &mut impl Rng) -> R
         (Err(Refusal::NoFreeValue { .. }), Some((service, restricted))) => {
             Request { namespace_labels: None, ..*request }.choose(service, restricted, choose, rng)?
         }
+        // The webhook leaves requested values to the server, which this request will not reach. So it gives the server's first error.
+        (Err(lack @ Refusal::NoFreeValue { .. }), None)
+            if matches!(choose, Choose::Restricted { .. }) && request.is_any_out_of_range(&requested) =>
+        {
+            return Err(admit(request, Choose::All, rng).err().unwrap_or(lack));
+        }
         (result, _) => result?,
     };
     // Only the plan shows whether an update gains a second address.
@@ -216,6 +222,11 @@ impl Request<'_> {
     /// Whether the cluster has ServiceCIDRs, which need Kubernetes 1.33.
     fn knows_addresses(&self) -> bool {
         self.tracker.ledger.addresses.usage().next().is_some()
+    }
+
+    /// Whether the API server would refuse one of these values for being outside its ranges. Only a cluster with ServiceCIDRs shows that.
+    fn is_any_out_of_range(&self, values: &[Value]) -> bool {
+        self.knows_addresses() && values.iter().any(|value| !self.tracker.ledger.is_usable(*value))
     }
 
     fn key(&self) -> ServiceKey {

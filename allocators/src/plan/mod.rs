@@ -145,6 +145,14 @@ impl Allocations {
         }
     }
 
+    /// Whether the value is in a range from which it can be allocated, even if it is allocated.
+    pub(crate) fn is_usable(&self, value: Value) -> bool {
+        match value {
+            Value::Address(address) => self.addresses.is_usable(address),
+            Value::Port(port) => self.ports.check_range(port.into()).is_ok(),
+        }
+    }
+
     /// Plans a Service that is about to be created, and fills in `clusterIP`, `clusterIPs`, `ipFamilies`, `ipFamilyPolicy`, node
     /// ports and `healthCheckNodePort`.
     ///

@@ -2,7 +2,6 @@
 
 use service_api::crds::{Purpose, ServicePool};
 
-use super::coverage::is_usable;
 use super::reservations::{is_active, value_of};
 use super::{Kind, Policy, Pools, Seconds, Value};
 use crate::ServiceKey;
@@ -44,7 +43,7 @@ impl Policy<'_> {
                 None if value.kind() != Kind::Port && self.ledger.addresses.usage().next().is_none() => {
                     "reserving a cluster IP needs the ServiceCIDR API of Kubernetes 1.33 or later".to_owned()
                 }
-                None if !is_usable(value, self.ledger) => {
+                None if !self.ledger.is_usable(value) => {
                     let ports =
                         (value.kind() == Kind::Port).then(|| format!(" ({})", self.ledger.ports.ranges()));
                     format!("it is excluded or outside the usable ranges{}", ports.unwrap_or_default())

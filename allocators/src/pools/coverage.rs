@@ -7,14 +7,6 @@ use crate::plan::Allocations;
 use crate::prefix;
 use crate::service_key::ServiceKey;
 
-/// Whether a value is in a range from which it can be allocated.
-pub(super) fn is_usable(value: Value, allocations: &Allocations) -> bool {
-    match value {
-        Value::Address(address) => allocations.addresses.is_usable(address),
-        Value::Port(port) => allocations.ports.check_range(port.into()).is_ok(),
-    }
-}
-
 pub(super) fn unusable_reservation_message(value: Value, owner: &ServiceKey) -> String {
     format!(
         "the reservation of {value} for Service {owner} is ignored: the value is excluded or outside the usable ranges"
@@ -72,7 +64,7 @@ impl Pools {
             }
         }
         for (key, all) in entries_of_kind(&self.reserved, kind) {
-            let Some(value) = Value::from_key(kind, key).filter(|value| !is_usable(*value, allocations))
+            let Some(value) = Value::from_key(kind, key).filter(|value| !allocations.is_usable(*value))
             else {
                 continue;
             };
@@ -97,7 +89,7 @@ impl Pools {
             .flat_map(|((_, key), all)| all.iter().map(move |reserved: &Reserved| (*key, reserved)))
             .filter(|(_, reserved)| reserved.pool == id)
             .filter_map(|(key, reserved)| Some((Value::from_key(kind, key)?, &reserved.owner)))
-            .filter(|(value, _)| !is_usable(*value, allocations))
+            .filter(|(value, _)| !allocations.is_usable(*value))
             .collect();
         // The ranges of a pool may overlap each other.
         found.sort_unstable();

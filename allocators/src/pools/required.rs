@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::Service;
 use service_api::names::dns_subdomain;
 
 use super::Policy;
-use super::coverage::is_usable;
 use crate::ServiceKey;
 
 /// On a Namespace or a Service, names a ServicePool that must exist and apply to the Service before the Service gets a value.
@@ -77,7 +76,7 @@ impl Policy<'_> {
                 .ok_or_else(|| UnmetRequirement::Missing { on, pool: name.to_owned() })?;
             if self.pools.definition(id).purpose.only_reserves() {
                 let key = ServiceKey::of(service);
-                if !self.pools.reserved_in(id, &key, self.now).any(|value| is_usable(value, self.ledger)) {
+                if !self.pools.reserved_in(id, &key, self.now).any(|value| self.ledger.is_usable(value)) {
                     return Err(UnmetRequirement::NotReserved { on, pool: name.to_owned() });
                 }
             } else if namespace_labels

@@ -11,7 +11,7 @@ use service_api::names::dns_label;
 use service_api::service::{needs_health_check, ports, spec_of};
 
 use super::cooling::PortUse;
-use super::coverage::{is_usable, unusable_reservation_message};
+use super::coverage::unusable_reservation_message;
 use super::ports::assigned_node_port;
 use super::tied::{RESERVED_PORTS, TiedPort, describe_mismatch, node_ports_of};
 use super::{Key, Kind, Policy, PoolFault, PoolId, Pools, Seconds, Value, values_of};
@@ -440,7 +440,7 @@ impl Policy<'_> {
                 self.pools.describe_conflict(value, first, declared.pool, owner, owner.namespace());
             return unused(UnusedCause::Invalid, &conflict);
         }
-        if !is_usable(value, self.ledger) {
+        if !self.ledger.is_usable(value) {
             return unused(UnusedCause::OutOfRange, &unusable_reservation_message(value, owner));
         }
         let text = match self.pools.tied_port(value, self.now) {

@@ -314,6 +314,20 @@ fn a_full_pool_is_reported() {
     );
 }
 
+#[rstest]
+#[case::address(json!({"clusterIP": "10.1.1.1"}), "failed to allocate IP 10.1.1.1")]
+#[case::node_port(
+    json!({"ports": [{"name": "a", "port": 80, "nodePort": 40000}, {"name": "b", "port": 81}]}),
+    "provided port is not in the valid range"
+)]
+#[case::in_range(json!({"clusterIP": "10.96.0.5"}), "failed to allocate a nodePort")]
+fn a_value_out_of_range_is_reported_before_the_lack_of_another(#[case] mut spec: Value, #[case] error: &str) {
+    let webhook = webhook(json!({"exclusive": true, "nodePorts": [{"firstPort": 30000, "lastPort": 32767}]}));
+    spec["type"] = json!("NodePort");
+    let response = respond(&webhook, Stage::Mutate, &admission_review("1", &service("other", &spec), None));
+    assert!(response["status"]["message"].as_str().unwrap().contains(error), "{response}");
+}
+
 #[test]
 fn a_repeated_request_gets_the_same_values_and_a_new_one_gets_others() {
     let webhook = webhook(json!({}));

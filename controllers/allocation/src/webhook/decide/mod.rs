@@ -66,8 +66,8 @@ pub(super) struct Decision {
 impl Decision {
     fn reject(refusal: &Refusal) -> Self {
         let wait_reason = match refusal {
-            // The pool may have been created just before the Service.
-            Refusal::PoolRequired(_) => Some(WaitReason::CacheMayLag),
+            // The pool or the ServiceCIDR may have been created just before the Service.
+            Refusal::PoolRequired(_) | Refusal::Invalid(_) => Some(WaitReason::CacheMayLag),
             Refusal::NoFreeValue { .. } => {
                 Some(refusal.shortage().map_or(WaitReason::CacheMayLag, WaitReason::of))
             }
