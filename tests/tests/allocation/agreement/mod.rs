@@ -23,7 +23,7 @@
 //! | With the controller, a create that requests one node port gets a warning if another port takes an untied reservation | It cannot tell a create from an update, which gets that warning too |
 //! | With the controller, one update can move a node port to or from the health check, also to make a full pool suffice | It chooses after the update has released the port |
 //! | With the controller, a fallback that violates no rule, such as a system Service's, gets no warning | The Events report only violations |
-//! | With the controller, a new port falls back before it takes the node port of a port that the update has removed | A firewall rule for that node port must not expose the new port, and no client sees a warning |
+//! | With the controller, a port falls back before it takes the node port that the update has taken from another port | A firewall rule for that node port must not expose a different port, and no client sees a warning |
 //! | With the controller, a mistake in a requested value comes before the lack of another value | The server checks the request before the controller chooses |
 //! | If one value is taken and another cannot be chosen, the webhook rejects the second, and warns about the first | Only kube-apiserver knows for certain that a value is taken, and it runs later |
 //! | If a Service is invalid, and a value cannot be chosen or a pool forbids it, the webhook rejects the second | kube-apiserver validates later |

@@ -51,12 +51,18 @@ impl Request {
         self.old.as_ref().is_some_and(|old| moves(old, stored) || moves(stored, old))
     }
 
-    /// Whether a port of `stored` has the node port that a port of another name had before.
+    /// Whether a port of `stored` was given, without requesting it, the node port that a port of another name had before.
     pub(super) fn reuses_released_port(&self, stored: &Value) -> bool {
         let ports = |service: &Value| service["spec"]["ports"].as_array().cloned().unwrap_or_default();
-        self.old.iter().flat_map(ports).filter(|old| !old["nodePort"].is_null()).any(|old| {
-            ports(stored).iter().any(|new| new["nodePort"] == old["nodePort"] && new["name"] != old["name"])
-        })
+        let is_requested =
+            |old: &Value| ports(&self.new).iter().any(|new| new["nodePort"] == old["nodePort"]);
+        self.old.iter().flat_map(ports).filter(|old| !old["nodePort"].is_null() && !is_requested(old)).any(
+            |old| {
+                ports(stored)
+                    .iter()
+                    .any(|new| new["nodePort"] == old["nodePort"] && new["name"] != old["name"])
+            },
+        )
     }
 
     /// The node port that each port requests, or keeps from the old port of its name.
