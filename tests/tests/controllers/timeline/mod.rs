@@ -18,7 +18,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use service_history::logs::{Line, find_lines};
-use service_history::timeline::{Builder, LogLine, Millis, Span, State, Timeline};
+use service_history::timeline::{Builder, Ending, LogLine, Millis, Span, State, Timeline};
 use service_tests::faults::seeds::seeds_in;
 use service_tests::measure::ready_addresses::for_each_event;
 use service_tests::servers::account::Account;
@@ -343,11 +343,13 @@ fn check_parts(
         let until = random.random_range(since..timeline.end + 200);
         compare(&timeline.clone().between(Some(since), Some(until)), &certain, &context);
         let later = timeline.clone().between(Some(timeline.end + 1), None);
-        assert_eq!(
-            later.outages.is_empty(),
-            timeline.states.last().is_none_or(|span| rig::word(span.value) == "up"),
-            "{timeline:?}\n{context}"
-        );
+        // An outage that begins with the Service's last line has no length, so it may have no span.
+        let ends_in_outage = timeline.states.last().is_some_and(|span| rig::word(span.value) != "up")
+            || timeline
+                .outages
+                .last()
+                .is_some_and(|last| last.ending == Ending::Ongoing && last.start == last.end);
+        assert_eq!(!later.outages.is_empty(), ends_in_outage, "{timeline:?}\n{context}");
     }
 
     // A rotation has removed the start of one process's log, so the rest must not be taken for its predecessor's.
