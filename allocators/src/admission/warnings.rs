@@ -2,9 +2,11 @@
 
 use std::net::IpAddr;
 
-use super::{Admitted, Choose, Refusal, Request, labels_of};
+use service_api::service::spec_of;
+
+use super::{Admitted, Choose, Refusal, Request, labels_of, prepared};
 use crate::pools::{Kind, UnusedCause, UnusedReservation, Value, Violation, values_of};
-use crate::{Family, ServicePrefix};
+use crate::{Family, ServicePrefix, families, missing_values};
 
 /// A warning lists at most this many ranges.
 const MAX_LISTED_RANGES: usize = 3;
@@ -116,15 +118,24 @@ impl Request<'_> {
         warnings.extend(ambiguous.into_iter().map(Warning::AmbiguousReservation));
 
         warnings.extend(self.ignores_addresses().then_some(Warning::AddressesIgnored));
-        warnings.extend(
-            self.unmet_requirement().filter(|_| has_chosen || !added.is_empty()).map(Warning::Waived),
-        );
-        if matches!(choose, Choose::Restricted { .. }) {
+        // The webhook may leave a second address to the server, and its second stage does not see an exempt Service.
+        let is_webhook = matches!(choose, Choose::Restricted { .. });
+        let allocates =
+            || has_chosen || !added.is_empty() || (is_webhook && self.is_exempt() && self.gains_family());
+        warnings.extend(self.unmet_requirement().filter(|_| allocates()).map(Warning::Waived));
+        if is_webhook {
             warnings.extend(self.out_of_range());
         } else {
             warnings.extend(self.relabelling_warnings(admitted));
         }
         warnings
+    }
+
+    /// Whether the Service lacks an address once the API server has filled in its IP families.
+    fn gains_family(&self) -> bool {
+        let mut spec = prepared(self.new, self.old, false).spec.unwrap_or_default();
+        families::fill_in(&mut spec, self.old.map(spec_of), self.tracker.ledger.families).is_ok()
+            && !missing_values(&spec).is_empty()
     }
 
     fn ignores_addresses(&self) -> bool {

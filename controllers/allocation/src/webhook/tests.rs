@@ -180,6 +180,26 @@ fn a_second_address_is_chosen_only_if_the_first_is_available(#[case] first: &str
     );
 }
 
+#[rstest]
+#[case::second_address("RequireDualStack", true)]
+#[case::nothing("SingleStack", false)]
+fn a_system_service_is_warned_of_its_required_pool_if_it_gains_a_value(
+    #[case] policy: &str,
+    #[case] warns: bool,
+) {
+    let webhook = webhook(json!({}));
+    let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/16", "fd00::/112"]}});
+    webhook.ledger.with(|cache| cache.set_cidr(&serde_json::from_value(cidr).unwrap()));
+    let stored = json!({"clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"], "ipFamilies": ["IPv4"]});
+    let mut old = service("kube-system", &stored);
+    old["metadata"]["annotations"] = json!({"service-control-plane.io/require-pool": "red"});
+    let mut new = old.clone();
+    new["spec"]["ipFamilyPolicy"] = json!(policy);
+    let response = respond(&webhook, Stage::Mutate, &admission_review("1", &new, Some(&old)));
+    assert_eq!(response["allowed"], true);
+    assert_eq!(response["warnings"].to_string().contains("requires ServicePool red"), warns, "{response}");
+}
+
 #[test]
 fn the_node_port_range_flag_applies_while_the_default_range_is_terminating() {
     let webhook = webhook(json!({}));
