@@ -6,7 +6,7 @@ use service_api::service::spec_of;
 
 use super::{Admitted, Choose, Refusal, Request, labels_of, prepared};
 use crate::pools::{Kind, UnusedCause, UnusedReservation, Value, Violation, values_of};
-use crate::{Family, ServicePrefix, families, missing_values};
+use crate::{Family, MissingValue, ServicePrefix, families, missing_values};
 
 /// A warning lists at most this many ranges.
 const MAX_LISTED_RANGES: usize = 3;
@@ -135,7 +135,7 @@ impl Request<'_> {
     fn gains_family(&self) -> bool {
         let mut spec = prepared(self.new, self.old, false).spec.unwrap_or_default();
         families::fill_in(&mut spec, self.old.map(spec_of), self.tracker.ledger.families).is_ok()
-            && !missing_values(&spec).is_empty()
+            && missing_values(&spec).iter().any(|missing| matches!(missing, MissingValue::ClusterIp(_)))
     }
 
     fn ignores_addresses(&self) -> bool {
