@@ -120,8 +120,12 @@ impl<'a, S: Source> PortClaims<'a, S> {
     /// Checks that a node port is in a range, is free, is allowed by the pools, and is not yet claimed by this plan.
     fn check_request(&self, number: i32, protocols: Protocols) -> Result<(), PortError> {
         if u16::try_from(number).ok().is_none_or(|port| self.source.checks_request(Value::Port(port))) {
-            // As in upstream, a dry run does not check the range.
-            if self.mode != PlanMode::DryRun {
+            // As in upstream, a dry run does not check the range. Upstream knows no exclusions, so being taken comes before being excluded.
+            let is_excluded_and_taken = u16::try_from(number).is_ok_and(|port| {
+                self.ledger.excluded_by(port).is_some()
+                    && self.ledger.check_holders(port, protocols, self.service, self.is_stored).is_err()
+            });
+            if self.mode != PlanMode::DryRun && !is_excluded_and_taken {
                 self.ledger.check_range(number)?;
             }
             if let Ok(port) = u16::try_from(number) {
@@ -195,12 +199,12 @@ impl<'a, S: Source> PortClaims<'a, S> {
     /// The validation error for a requested node port.
     fn invalid_request_error(&self, field: &str, number: i32, error: &PortError) -> PlanError {
         let detail = match u16::try_from(number).ok().and_then(|port| self.ledger.excluded_by(port)) {
-            Some((name, range)) => {
+            Some((name, range)) if matches!(error, PortError::NotInRange(_)) => {
                 format!(
                     "provided port is not in the valid range: {range} is excluded by NodePortRange {name}"
                 )
             }
-            None => error.to_string(),
+            _ => error.to_string(),
         };
         PlanError::Invalid(vec![invalid(field, number, detail)].into())
     }

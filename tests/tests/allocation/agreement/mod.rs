@@ -27,7 +27,6 @@
 //! | With the controller, a mistake in a requested value comes before the lack of another value | The server checks the request before the controller chooses |
 //! | If one value is taken and another cannot be chosen, the webhook rejects the second, and warns about the first | Only kube-apiserver knows for certain that a value is taken, and it runs later |
 //! | If a Service is invalid, and a value cannot be chosen or a pool forbids it, the webhook rejects the second | kube-apiserver validates later |
-//! | If a system Service requests a port that is both excluded and taken, only kube-apiserver says that it is taken | It knows no NodePortRanges |
 //! | If a Service gets its previous value back from another, exclusive pool, only `check` and the controller warn | The cool-down permits the request, and they describe the stored Service |
 //! | If an exempt Service requests a value that is cooling down and outside its pool, only `check` also warns about the pool | The webhook names one rule for each value, and `check` describes the stored Service too |
 //! | For an update, `check` may give more warnings | It also describes the values that the Service keeps |

@@ -126,10 +126,6 @@ impl Outcome {
             || (self.is_rejected_as("invalid")
                 && request.is_invalid()
                 && (webhook.cannot_choose() || webhook.is_forbidden_by_a_pool()))
-            || (self.is_rejected_as("excluded")
-                && request.namespace() == "kube-system"
-                && webhook.is_rejected_as("taken")
-                && webhook.warnings.contains(HOLDER))
             || (self.is_rejected_as("taken") && webhook.cannot_choose() && webhook.warnings.contains(HOLDER))
     }
 
