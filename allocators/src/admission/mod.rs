@@ -178,10 +178,11 @@ pub fn added(new: &Service, old: Option<&Service>) -> Vec<Value> {
     values_of(new).into_iter().filter(|value| !held.contains(value)).collect()
 }
 
-/// Whether a request certainly allocates a value. A change of `ipFamilyPolicy` does not count, because its effect depends on the cluster.
-pub fn allocates(new: &Service, old: Option<&Service>) -> bool {
-    let service = prepared(new, old, false);
-    !missing_values(spec_of(&service)).is_empty() || !added(&service, old).is_empty()
+/// Whether a request may allocate a value. A change of `ipFamilyPolicy` counts, because its effect depends on the cluster.
+pub fn may_allocate(new: &Service, old: Option<&Service>) -> bool {
+    let (service, policy) = (prepared(new, old, false), &spec_of(new).ip_family_policy);
+    let changes_policy = policy.is_some() && old.is_some_and(|old| spec_of(old).ip_family_policy != *policy);
+    changes_policy || !missing_values(spec_of(&service)).is_empty() || !added(&service, old).is_empty()
 }
 
 /// The Service after the steps that the API server takes before it allocates. If a rule restricts its node ports, an update keeps some

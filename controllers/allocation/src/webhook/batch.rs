@@ -109,7 +109,7 @@ impl Batcher {
         // Any namespace may require a pool, even if there is none yet.
         let unread = jobs
             .iter()
-            .filter(|job| (needs_namespace_labels || job.change.allocates) && job.namespace.is_none());
+            .filter(|job| (needs_namespace_labels || job.change.may_allocate) && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
         // While the Lease is failing, requests do not wait for the publication of a conflict.
         let must_publish = self.claims.lock().must_publish && (jobs.is_empty() || !self.is_isolated);

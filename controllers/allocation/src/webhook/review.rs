@@ -58,8 +58,8 @@ pub(super) struct Change {
     pub(super) enforcer: Enforcer,
     /// Whether the Service is exempt. The webhook may need it to start.
     pub(super) is_system: bool,
-    /// Whether it certainly allocates a cluster IP or a node port.
-    pub(super) allocates: bool,
+    /// Whether it may allocate a cluster IP or a node port.
+    pub(super) may_allocate: bool,
     pub(super) withdrawn: Withdrawn,
 }
 
@@ -219,7 +219,7 @@ impl ReviewRequest<'_> {
             dry_run: self.dry_run.unwrap_or_default(),
             is_apply: self.is_apply(&new),
             is_system: enforcer.exemption(&key).is_some(),
-            allocates: admission::allocates(&new, old.as_ref()),
+            may_allocate: admission::may_allocate(&new, old.as_ref()),
             enforcer: enforcer.clone(),
             key,
             new,

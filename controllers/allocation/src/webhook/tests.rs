@@ -189,7 +189,10 @@ fn a_system_service_is_warned_of_its_required_pool_if_it_gains_a_value(
 ) {
     let webhook = webhook(json!({}));
     let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/16", "fd00::/112"]}});
-    webhook.ledger.with(|cache| cache.set_cidr(&serde_json::from_value(cidr).unwrap()));
+    webhook.ledger.with(|cache| {
+        cache.set_cidr(&serde_json::from_value(cidr).unwrap());
+        cache.remove_pool("gold");
+    });
     let stored = json!({"clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"], "ipFamilies": ["IPv4"]});
     let mut old = service("kube-system", &stored);
     old["metadata"]["annotations"] = json!({"service-control-plane.io/require-pool": "red"});

@@ -117,7 +117,7 @@ impl Input<'_> {
                 let keeps_spec = old.as_ref().is_some_and(|old| old.spec == new.spec);
                 keeps_spec
                     || self.change.has_failed_precondition()
-                    || (!self.cache.tracker.has_rules() && !self.change.allocates)
+                    || (!self.cache.tracker.has_rules() && !self.change.may_allocate)
             }
             Stage::Validate => {
                 let decision = self.validate(rng);
